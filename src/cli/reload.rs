@@ -62,20 +62,20 @@ async fn apply(
     if scope != now.1.scope {
         change.eviction = Some(next.engine.eviction);
     }
-    node.check_change(&change)?;
+    node.live().check_change(&change)?;
     if let Some(tier) = &more.tier
         && node.engine().tier().is_some()
     {
         // The next startup reads this limit even if it is refused now.
         node.engine().set_startup_resident(tier.max_resident);
         if more.tier != now.1.tier {
-            node.set_max_resident(tier.max_resident, "SIGHUP")?;
+            node.live().set_max_resident(tier.max_resident, "SIGHUP")?;
         }
     }
     // A replica set takes new flags when all its members have them.
     let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
-    node.change_here(change, scope, "SIGHUP").await?;
-    node.change_flags(flags);
+    node.live().change_here(change, scope, "SIGHUP").await?;
+    node.live().change_flags(flags);
     Ok(())
 }
 

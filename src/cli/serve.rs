@@ -144,26 +144,27 @@ pub(super) fn run(
         })
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     // A detached copy starts nothing that calls other nodes.
-    let is_attached = !node.is_detached();
+    let is_attached = !node.topology().is_detached();
     let can_be_replaced =
         is_attached && seat.is_none() && settings.engine.fsync != Fsync::Off && node.role() == Role::Primary;
     // Meanwhile an operator may have promoted a replica, because this node did not answer.
     if can_be_replaced
         && node.uptime() > LONG_START
-        && let Some(successor) = peers::find_successor(&settings, &listener, &node.vfs(), key.as_ref())?
+        && let Some(successor) =
+            peers::find_successor(&settings, &listener, &node.storage().vfs(), key.as_ref())?
     {
         node.hand_over(successor)?;
     }
     node.protect(operator_key.as_deref(), settings.access.insecure_no_auth);
     node.set_rate_limit(settings.access.rate_limit);
-    node.set_protected_mode(more.is_protected);
+    node.access().set_protected_mode(more.is_protected);
     if operator_key.is_some() && node.role() == Role::Primary {
         node.mark_protected()?;
     }
     node.on_log_level(observe::set_log_level);
     crate::resp::manual::publish(&node);
     if let Some(tls) = tls.clone() {
-        node.on_certificate_expiry(move || tls.expiry());
+        node.monitor().on_certificate_expiry(move || tls.expiry());
     }
     node.engine().set_checkpoint_interval(more.checkpoint_interval);
     let node = Arc::new(node);
@@ -180,12 +181,12 @@ pub(super) fn run(
     if let Some(mode) = &more.redis_server {
         redis_files::load(&node, &mode.files, &more, &runtime)?;
     }
-    more.resp.notifications.iter().for_each(|letters| node.start_notifications(letters));
-    node.resume_inherited();
+    more.resp.notifications.iter().for_each(|letters| node.live().start_notifications(letters));
+    node.live().resume_inherited();
     if more.has_eviction {
-        node.note_eviction_flag();
+        node.live().note_eviction_flag();
     }
-    settings.peers.node_id.iter().for_each(|name| node.set_name(name));
+    settings.peers.node_id.iter().for_each(|name| node.log().set_name(name));
     if is_attached {
         // Other nodes reconnect later, and ask for every message since this startup.
         if seat.is_some() || node.placement().is_some() {
@@ -219,10 +220,10 @@ pub(super) fn run(
     let (member, members) = member.unzip();
     node.load_access_state();
     let keeping = runtime.spawn(node.clone().keep_access_state().boxed());
-    runtime.spawn(node.clone().watch_clock().boxed());
-    runtime.spawn(node.clone().run_watchdog(more.resp.script_time).boxed());
+    runtime.spawn(node.config().clone().watch_clock().boxed());
+    runtime.spawn(node.monitor().clone().run_watchdog(more.resp.script_time).boxed());
     if member.is_none() {
-        runtime.spawn(node.clone().watch_disk().boxed());
+        runtime.spawn(node.monitor().clone().watch_disk().boxed());
     }
     if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
@@ -238,14 +239,16 @@ pub(super) fn run(
     });
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(more.autoscale.clone()));
-    node.configure_users(users, key.is_some())?;
-    if member.is_none() && node.stores_users() {
+    node.access().configure_users(users, key.is_some())?;
+    if member.is_none() && node.access().stores_users() {
         // Otherwise a crash right after the startup could undo what clients have seen.
-        runtime.block_on(async { tokio::time::timeout(USERS_DEADLINE, node.store_own_users()).await.ok() });
+        runtime.block_on(async {
+            tokio::time::timeout(USERS_DEADLINE, node.access().store_own_users()).await.ok()
+        });
     }
-    runtime.spawn(node.clone().follow_users().boxed());
-    runtime.spawn(node.clone().confirm_logins().boxed());
-    runtime.spawn(node.hold_until_first_contact().boxed());
+    runtime.spawn(node.access().clone().follow_users().boxed());
+    runtime.spawn(node.access().clone().confirm_logins().boxed());
+    runtime.spawn(node.access().hold_until_first_contact().boxed());
     drop(stop(recovering));
     let (fsync, dump_file) = (settings.engine.fsync, more.resp.dump_file.clone());
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
@@ -404,12 +407,12 @@ async fn serve(
     io::stdout().write_all(block.as_bytes()).ok();
     io::stdout().flush().ok();
     notify::ready();
-    let status =
-        [notify::follow_set(node.clone()).boxed(), node.clone().log_verdicts().boxed()].map(tokio::spawn);
+    let status = [notify::follow_set(node.clone()).boxed(), node.monitor().clone().log_verdicts().boxed()]
+        .map(tokio::spawn);
     let (why, restarts) = tokio::select! {
         signal = signals.next() => (signal, false),
         _ = stop_requests.changed() => ("SHUTDOWN", false),
-        () = node.until_restart_is_requested() => ("this member restarts after a recovery", true),
+        () = node.topology().until_restart_is_requested() => ("this member restarts after a recovery", true),
         _ = node.halted(settings.halt_grace) => match node.must_heal() {
             true => ("this member restarts to heal", true),
             false => ("the log has stopped", false),
@@ -426,7 +429,7 @@ async fn serve(
     };
     tokio::spawn(second_signal.boxed());
     node.announce_shutdown();
-    node.flush_clock_lag().await;
+    node.config().flush_clock_lag().await;
     if let Some(member) = member {
         member.hand_over().await;
     }

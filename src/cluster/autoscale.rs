@@ -7,12 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::handlers::Cluster;
 use crate::{
-    node::{
-        run_blocking,
-        set_state::SetState,
-        sizing::{LoadHistory, Sizing},
-        upgrade::FORMAT_ZONES,
-    },
+    node::{LoadHistory, run_blocking, set_state::SetState, sizing::Sizing, upgrade::FORMAT_ZONES},
     placement::{
         FIRST, Placement,
         autoscale::{Autoscale, Autoscaler, Load, Observed, SILENT},
@@ -58,16 +53,16 @@ impl Cluster {
             };
             let window = EVERY.max(settings.grow_after / WINDOW_PART);
             let measured =
-                run_blocking(move || Ok((node.measure_load(&mut history, slots, window), history)));
+                run_blocking(move || Ok((node.monitor().measure_load(&mut history, slots, window), history)));
             let Ok((load, rest)) = measured.await else { return };
             history = rest;
             let sizing = match placement.as_deref() {
-                Some(placement) if placement.own != FIRST || self.node.is_fenced() => {
+                Some(placement) if placement.own != FIRST || self.node.topology().is_fenced() => {
                     Sizing { load, ..Sizing::default() }
                 }
                 placement => self.decide_size(&mut memory, settings, placement, load).await,
             };
-            self.node.set_sizing(sizing);
+            self.node.topology().set_sizing(sizing);
             sleep(EVERY).await;
         }
     }
@@ -79,9 +74,10 @@ impl Cluster {
         placement: Option<&Placement>,
         load: Load,
     ) -> Sizing {
-        let (node, scaling) = (&self.node, self.node.scaling());
+        let (node, scaling) = (&self.node, self.node.topology().scaling());
         let (sets, states): (Vec<_>, Vec<_>) = self.observe(placement, load).into_iter().unzip();
-        let (mut advice, step) = memory.autoscaler.decide(settings, &scaling, &sets, node.monotonic());
+        let (mut advice, step) =
+            memory.autoscaler.decide(settings, &scaling, &sets, node.storage().monotonic());
         let is_automatic = settings.sets.is_some();
         memory.waiting_since =
             (scaling.wanted > sets.len()).then(|| memory.waiting_since.unwrap_or_else(Instant::now));
@@ -93,7 +89,7 @@ impl Cluster {
             ))
         } else if let Some(step) = step {
             tracing::info!("autoscaling: {}", advice.reason);
-            let stored = node.scale(step, placement.map(|placement| placement.map.epoch)).await;
+            let stored = node.topology().scale(step, placement.map(|placement| placement.map.epoch)).await;
             self.news.notify_one();
             stored.err().map(|error| error.detail().to_owned())
         } else {
@@ -113,7 +109,7 @@ impl Cluster {
             wanted_nodes: 0,
             set_size: settings.set_size,
         };
-        Sizing { wanted_nodes: node.nodes_for(&sizing), ..sizing }
+        Sizing { wanted_nodes: node.topology().nodes_for(&sizing), ..sizing }
     }
 
     /// All sets, in the order of their addresses. `own`: the load of this one.
@@ -128,8 +124,9 @@ impl Cluster {
                 .collect(),
             None => vec![(FIRST, 1, SLOTS.into(), self.own_names().len())],
         };
-        let lacks_room =
-            |set| node.has_shortage((set != FIRST).then_some(set)) && self.setbacks().has_failed_to(set);
+        let lacks_room = |set| {
+            node.topology().has_shortage((set != FIRST).then_some(set)) && self.setbacks().has_failed_to(set)
+        };
         // Moves that are only retried in vain must not keep the cluster from growing.
         let waits_for_room = placement.is_some_and(|Placement { map, .. }| {
             map.sets.keys().copied().any(lacks_room) && map.moves.values().all(|listed| lacks_room(listed.to))
@@ -138,9 +135,9 @@ impl Cluster {
         let observe = |(number, weight, slots, nodes)| {
             let other = (number != FIRST).then_some(number);
             let state = if other.is_some() {
-                node.survey.answers().get(&other).cloned().unwrap_or_default()
+                node.topology().survey.answers().get(&other).cloned().unwrap_or_default()
             } else {
-                node.set_state()
+                node.monitor().set_state()
             };
             let load =
                 if other.is_some() { state.sizing.as_ref().map(|sizing| sizing.load) } else { Some(own) };

@@ -27,13 +27,13 @@ impl Cluster {
     pub(super) async fn settle_copy(&self, target: &mut Option<Target>) -> Result<()> {
         let node = self.node.clone();
         if self.leads() {
-            node.wait_for(node.set_fenced(true)?).await?;
+            node.wait_for(node.topology().set_fenced(true)?).await?;
         } else if !self.has_caught_up(target).await {
             return Ok(());
         }
-        node.trust_map();
+        node.topology().trust_map();
         // If this fails, the next startup distrusts the map again.
-        run_blocking(move || Origin::settle(&*node.vfs(), node.data_dir())).await
+        run_blocking(move || Origin::settle(&*node.storage().vfs(), node.data_dir())).await
     }
 
     /// Compares runs, because a higher LSN may belong to another history, such as that of a drill.

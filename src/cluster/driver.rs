@@ -75,7 +75,7 @@ pub fn start(
     let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
-    node.forward_users_by(Arc::<Cluster>::downgrade(&cluster));
+    node.access().forward_users_by(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
     runtime.spawn(watch_spares(cluster.clone()).boxed());
@@ -137,13 +137,13 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             sampled_at = Instant::now();
             cluster.node.sample_reads();
         }
-        if cluster.node.distrusts_map()
+        if cluster.node.topology().distrusts_map()
             && let Err(error) = cluster.settle_copy(&mut copy_target).await
         {
             tracing::debug!("this copy still distrusts its map: {error}");
         }
         memory.released = cluster.release_export().or(memory.released);
-        match cluster.leads() && !cluster.node.distrusts_map() {
+        match cluster.leads() && !cluster.node.topology().distrusts_map() {
             true => cluster.clone().look_after(&mut memory, join.as_ref()).await,
             // Another primary continues the work.
             false => {
@@ -183,7 +183,7 @@ impl Cluster {
 
     async fn join_at(&self, asked: &Address) -> Result<()> {
         let node = &self.node;
-        if !node.has_no_keys() || node.is_importing() {
+        if !node.import_mode().has_no_keys() || node.import_mode().is_importing() {
             let what = "this replica set has data of its own, so it cannot join another one: start it with empty directories, and \
                         copy the data with `import`";
             return Err(Error::invalid(what));
@@ -197,18 +197,21 @@ impl Cluster {
                 .await
             {
                 Ok((Reply::Inheritance(inheritance), _)) => {
-                    node.inherit(
-                        inheritance,
-                        node.zone().is_some() || !common.scaling.is_empty() || !common.users.is_empty(),
-                    )
-                    .await?
+                    node.live()
+                        .inherit(
+                            inheritance,
+                            node.topology().zone().is_some()
+                                || !common.scaling.is_empty()
+                                || !common.users.is_empty(),
+                        )
+                        .await?
                 }
                 Err(error) if !error.detail().contains(MALFORMED) => return Err(error),
                 _ => tracing::warn!(
                     "the first set runs an earlier release, so this set keeps its own eviction policy, notifications and functions"
                 ),
             }
-            let learnt = node.learn(common, Some(number))?;
+            let learnt = node.topology().learn(common, Some(number))?;
             node.wait_for(learnt).await?;
             tracing::info!("this replica set is in the cluster, number={number}");
         }
@@ -217,7 +220,7 @@ impl Cluster {
 
     /// A set that the autoscaler has drained empties itself, and joins again when it is wanted. Any other stays out.
     async fn stand_by(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
-        let (scaling, data_set, map) = (self.node.scaling(), self.data_set()?, &placement.map);
+        let (scaling, data_set, map) = (self.node.topology().scaling(), self.data_set()?, &placement.map);
         // Its last attempt was interrupted.
         let is_listed = map.sets.values().any(|set| set.data_set == data_set);
         if !is_listed && !scaling.has_drained(placement.own) {
@@ -290,7 +293,7 @@ impl Cluster {
         join: Option<&Address>,
     ) -> Result<()> {
         // Before the report, which fails while the first set is down.
-        let must_yield = self.node.take_wish_to_flush();
+        let must_yield = self.node.topology().take_wish_to_flush();
         self.watch_frozen(memory, placement);
         if placement.own == FIRST {
             self.plan(memory, placement).await?;
@@ -302,11 +305,13 @@ impl Cluster {
                 }
                 reported => reported,
             };
-            self.node.note_first_set_asked();
+            self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
             self.confirm_map().await?;
         }
-        let Some(placement) = self.node.placement().filter(|_| !self.node.is_fenced()) else { return Ok(()) };
+        let Some(placement) = self.node.placement().filter(|_| !self.node.topology().is_fenced()) else {
+            return Ok(());
+        };
         if !placement.map.sets.contains_key(&placement.own) {
             return self.stand_by(memory, &placement).await;
         }
@@ -329,7 +334,7 @@ impl Cluster {
         let has_waited = since.elapsed() >= SILENCE_MAX;
         let sets = || placement.map.sets.keys().copied();
         let (is_fenced, all_reported) =
-            (self.node.is_fenced(), sets().all(|set| is_heard(set) || self.is_lost(set)));
+            (self.node.topology().is_fenced(), sets().all(|set| is_heard(set) || self.is_lost(set)));
         // An old map may lack whole sets, so a restored one waits in any case.
         let is_confirmed = is_fenced && has_waited && all_reported;
         if is_confirmed || !memory.has_no_rival && memory.begins_round() {
@@ -364,16 +369,16 @@ impl Cluster {
 
     async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
         if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
-            self.node.note_conflict(refusal.detail());
-            self.node.wait_for(self.node.set_fenced(true)?).await?;
+            self.node.topology().note_conflict(refusal.detail());
+            self.node.wait_for(self.node.topology().set_fenced(true)?).await?;
         }
         outcome
     }
 
     /// Lifts the fence of a copy, whose map is now known to be current.
     async fn confirm_map(&self) -> Result<()> {
-        if self.node.is_fenced() {
-            self.node.wait_for(self.node.set_fenced(false)?).await?;
+        if self.node.topology().is_fenced() {
+            self.node.wait_for(self.node.topology().set_fenced(false)?).await?;
             tracing::info!(
                 "the cluster has confirmed the map of this replica set, which now serves its keys"
             );
@@ -399,6 +404,7 @@ impl Cluster {
         } else if memory.thawing.is_none() {
             let progress = self
                 .node
+                .monitor()
                 .operations
                 .begin(Kind::SlotMove, format!("ending a move from set {}", placement.own));
             progress.block("its slots are unavailable until the first set answers", None);
@@ -457,7 +463,7 @@ impl Cluster {
     /// Forgets why the last move to this set has failed.
     fn withdraw_failure(&self, own: u16) {
         if self.setbacks().set_reason(own, None) {
-            self.node.note_shortage(None);
+            self.node.topology().note_shortage(None);
         }
     }
 

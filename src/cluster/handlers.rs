@@ -186,10 +186,10 @@ impl Cluster {
             Reply::Map(common) => self.take_over(common).await,
             // The first set was restored from a backup, or most of its nodes were lost.
             Reply::Behind => {
-                if let Some(common) = self.node.common().await? {
+                if let Some(common) = self.node.topology().common().await? {
                     self.ask_first(placement, &Request::Learn(common)).await?;
                 }
-                match self.node.is_fenced() {
+                match self.node.topology().is_fenced() {
                     true => {
                         Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
                     }
@@ -202,7 +202,7 @@ impl Cluster {
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
     pub(super) async fn take_over(&self, common: ClusterMetadata) -> Result<()> {
-        let learnt = self.node.learn(common, None)?;
+        let learnt = self.node.topology().learn(common, None)?;
         self.node.wait_for(learnt).await?;
         self.news.notify_one();
         Ok(())
@@ -245,11 +245,11 @@ impl Cluster {
             }
             match request {
                 Request::Join { data_set, nodes, asked, max_key, max_value, format_max } => {
-                    let format = self.node.format_version();
+                    let format = self.node.config().format_version();
                     if format >= FORMAT_OPERATIONS && format_max < format {
                         return Err(Error::invalid(too_new(format)));
                     }
-                    if self.node.has_stored_users() && format_max < FORMAT_ZONES {
+                    if self.node.access().has_stored_users() && format_max < FORMAT_ZONES {
                         return Err(Error::invalid(too_new(FORMAT_ZONES)));
                     }
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
@@ -258,7 +258,7 @@ impl Cluster {
                 }
                 Request::Report { number, data_set, nodes, epoch, shortage, failure } => {
                     self.setbacks().set_reason(number, failure);
-                    self.node.hear_shortage(number, shortage);
+                    self.node.topology().hear_shortage(number, shortage);
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.note(number, &data_set, nodes, epoch).await
                 }
@@ -284,14 +284,16 @@ impl Cluster {
                 Request::Users(next) => Ok(self.answer_users(next, None).await),
                 Request::UsersBy(next, by) => Ok(self.answer_users(next, Some(&by)).await),
                 Request::UsersRevision => self.users_revision().await,
-                Request::Inherit => self.node.inheritance().map(Reply::Inheritance),
+                Request::Inherit => self.node.live().inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),
                 Request::SpareIn(zone) => Ok(Reply::Spare(self.give_spare(Some(&zone)).await)),
-                Request::Upgrade => Ok(Reply::upgraded(self.node.upgrade_format().await)),
+                Request::Upgrade => Ok(Reply::upgraded(self.node.config().upgrade_format().await)),
                 Request::UpgradeTo(version) => {
-                    Ok(Reply::upgraded(self.node.upgrade_format_to(version).await))
+                    Ok(Reply::upgraded(self.node.config().upgrade_format_to(version).await))
                 }
-                Request::CanUpgradeTo(version) => Ok(Reply::upgraded(self.node.check_upgrade(version).await)),
+                Request::CanUpgradeTo(version) => {
+                    Ok(Reply::upgraded(self.node.config().check_upgrade(version).await))
+                }
                 Request::Learn(common) => {
                     self.check_map(&common.map).await?;
                     self.take_over(common).await.map(|()| Reply::Nothing)
@@ -311,7 +313,7 @@ impl Cluster {
     }
 
     async fn join(&self, data_set: &str, nodes: Vec<Advertised>, asked: &Address) -> Result<Reply> {
-        if self.node.is_memory_only() {
+        if self.node.storage().is_memory_only() {
             let what = "the first set of a cluster keeps its map on disks: start it without --memory-only";
             return Err(Error::invalid(what));
         }
@@ -327,7 +329,7 @@ impl Cluster {
         }
         let own_nodes: Vec<_> =
             self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
-        let (number, barrier) = self.node.change_placement(|placement| {
+        let (number, barrier) = self.node.topology().change_placement(|placement| {
             let found =
                 || Placement { own: FIRST, map: Map::of_one(own, own_nodes.clone()), frozen: [].into() };
             let map = &mut placement.get_or_insert_with(found).map;
@@ -360,7 +362,9 @@ impl Cluster {
 
     /// Sends the decisions of this set, the first, to all sets that answer. Without this they would ask within a second.
     pub async fn tell_all(&self) {
-        let (Some(placement), Ok(Some(common))) = (self.node.placement(), self.node.common().await) else {
+        let (Some(placement), Ok(Some(common))) =
+            (self.node.placement(), self.node.topology().common().await)
+        else {
             return;
         };
         let map = &placement.map;
@@ -383,7 +387,7 @@ impl Cluster {
             return Err(Error::invalid(format!("{what}, number={number}")));
         }
         let placement = self.placement()?;
-        if self.node.is_fenced() {
+        if self.node.topology().is_fenced() {
             self.lost.lock().insert(number);
             let what = "the restored first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
             return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
@@ -424,7 +428,7 @@ impl Cluster {
             self.heard.lock().insert(number, Instant::now());
         }
         // Any other answer would vouch for a map that may be stale.
-        if self.node.is_fenced() {
+        if self.node.topology().is_fenced() {
             return Err(Error::new(
                 Code::Behind,
                 "the first set was restored, and waits until all sets have reported",
@@ -442,11 +446,11 @@ impl Cluster {
     /// As [`rivals::check`], and reports a refusal to the operator.
     async fn check_nodes(&self, known: (u16, &Set), nodes: &[Advertised], is_heard: bool) -> Result<()> {
         // The addresses in a stale map prove nothing.
-        if self.node.is_fenced() {
+        if self.node.topology().is_fenced() {
             return Ok(());
         }
         rivals::check(&*self.transport, known, nodes, is_heard).await.inspect_err(|error| {
-            if error.code() == Code::Fork && self.node.note_conflict(error.detail()) {
+            if error.code() == Code::Fork && self.node.topology().note_conflict(error.detail()) {
                 tracing::warn!("{}", error.detail());
             }
         })
@@ -467,7 +471,7 @@ impl Cluster {
 
     /// Changes the placement on the first set. Returns when the change is committed.
     async fn change(&self, change: impl FnOnce(&mut Placement) -> Result<()>) -> Result<()> {
-        let ((), barrier) = self.node.change_placement(|placement| {
+        let ((), barrier) = self.node.topology().change_placement(|placement| {
             let placement = placement.as_mut().ok_or_else(no_cluster)?;
             change(placement)?;
             placement.frozen.retain(|id| placement.map.moves.contains_key(id));
@@ -489,17 +493,18 @@ impl Cluster {
     }
 
     async fn committed_map(&self) -> Result<ClusterMetadata> {
-        self.node.common().await?.ok_or_else(no_cluster)
+        self.node.topology().common().await?.ok_or_else(no_cluster)
     }
 
     /// Waits briefly until the zones without votes have all that this set has committed. Returns them.
     pub(super) async fn sync_own_remote(&self) -> Result<BTreeSet<String>> {
-        let Some(set) = self.node.zoned_set() else { return Ok(BTreeSet::new()) };
+        let Some(set) = self.node.topology().zoned_set() else { return Ok(BTreeSet::new()) };
         set.sync_remote(REMOTE_SYNC_MAX).await
     }
 
     pub(super) fn report(&self, placement: &Placement) -> Result<Request> {
-        let (data_set, nodes, shortage) = (self.data_set()?, self.own_names(), self.node.shortage());
+        let (data_set, nodes, shortage) =
+            (self.data_set()?, self.own_names(), self.node.topology().shortage());
         let (number, epoch) = (placement.own, placement.map.epoch);
         Ok(Request::Report {
             number,
@@ -564,7 +569,7 @@ impl Respond for Visitor {
                 RECOVER => {
                     self.cluster.take_recovery_step(decode(&request)?).await.map(|survivor| encode(&survivor))
                 }
-                STATE => Ok(encode(&self.cluster.node.set_state())),
+                STATE => Ok(encode(&self.cluster.node.monitor().set_state())),
                 // A newer release may have more requests.
                 _ => return Err(format!("{UNSUPPORTED}, kind={kind}")),
             };

@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     fn inputs(&self, map: &Map) -> Inputs {
-        let (own_nodes, is_importing) = (self.own_nodes(), self.node.is_importing());
+        let (own_nodes, is_importing) = (self.own_nodes(), self.node.import_mode().is_importing());
         let (setbacks, sets) = (self.setbacks(), || map.sets.keys().copied());
         Inputs {
             epoch: map.epoch,
@@ -129,7 +129,7 @@ impl Cluster {
         let report = reported.get_or_insert_with(|| {
             let (kind, description) = describe(map, due);
             Reported {
-                progress: self.node.operations.begin(kind, description),
+                progress: self.node.monitor().operations.begin(kind, description),
                 bytes_done: 0,
                 bytes_left: 0,
                 slots_left: 0,
@@ -160,7 +160,7 @@ impl Cluster {
     fn bytes_of(&self, set: u16) -> u64 {
         match set {
             FIRST => self.node.stats().bytes,
-            _ => self.node.survey.answers().get(&Some(set)).map_or(0, |state| state.memory.bytes),
+            _ => self.node.topology().survey.answers().get(&Some(set)).map_or(0, |state| state.memory.bytes),
         }
     }
 

@@ -64,8 +64,8 @@ pub(crate) async fn coordinate(
     zone: &str,
     Consent { accepts_loss, allows_missing }: Consent,
 ) -> Result<Report> {
-    let progress =
-        accepts_loss.then(|| node.operations.begin(Kind::Recovery, format!("recovering zone {zone}")));
+    let progress = accepts_loss
+        .then(|| node.monitor().operations.begin(Kind::Recovery, format!("recovering zone {zone}")));
     let own = take_own_step(node, RecoveryStep::Inspect).await?;
     let inquiry = Inquiry::of(nodes, own.named()).await;
     inquiry.check_refusals().map_err(Error::invalid)?;
@@ -105,7 +105,10 @@ pub(crate) async fn coordinate(
 }
 
 async fn take_own_step(node: &Node, step: RecoveryStep) -> Result<Survivor> {
-    let set = node.zoned_set().ok_or_else(|| Error::new(Code::NoMember, "this node is in no replica set"))?;
+    let set = node
+        .topology()
+        .zoned_set()
+        .ok_or_else(|| Error::new(Code::NoMember, "this node is in no replica set"))?;
     set.recover(step).await
 }
 

@@ -47,7 +47,7 @@ impl Cluster {
         let sets = join_all(map.sets.iter().map(|(number, set)| async move {
             let nodes: Vec<_> = set.nodes.iter().map(|node| node.http.clone()).collect();
             let state = if *number == own {
-                self.node.set_state()
+                self.node.monitor().set_state()
             } else {
                 state_of(&*self.transport, &nodes, Some(&map.cluster)).await
             };
@@ -90,7 +90,7 @@ impl Cluster {
     /// `CacheFull`.
     pub(super) fn check_share(&self, placement: &Placement, listed: &Move) -> Result<()> {
         // The autoscaler has checked better figures: these include the keys that have already moved.
-        if self.node.scaling().has_drained(listed.from) {
+        if self.node.topology().scaling().has_drained(listed.from) {
             return Ok(());
         }
         let sets = &placement.map.sets;
@@ -120,7 +120,7 @@ impl Cluster {
     /// Reports a lack of room that the checks have not foreseen.
     pub(super) fn note_if_full(&self, listed: &Move, error: &Error) {
         if matches!(error.code(), Code::CacheFull | Code::StorageFull) {
-            self.node.note_shortage(Some(&format!(
+            self.node.topology().note_shortage(Some(&format!(
                 "set {} takes no more slots: {}",
                 listed.to,
                 error.detail()
@@ -130,7 +130,7 @@ impl Cluster {
 
     /// `unspillable`: the part of `more` that may have to stay in memory in spite of a tier.
     fn check_room(&self, placement: &Placement, listed: &Move, more: u64, unspillable: u64) -> Result<()> {
-        let (stats, disk_room) = (self.node.stats(), self.node.disk_room());
+        let (stats, disk_room) = (self.node.stats(), self.node.monitor().disk_room());
         let memory =
             Memory { max_bytes: stats.max_bytes, bytes: stats.bytes, disk_room, ..Memory::default() };
         if let Some((_, max, needed)) = exceeded([disk_demand(&memory, more)]) {
@@ -139,16 +139,16 @@ impl Cluster {
                  weight with `cluster weight`, limit_bytes={max} needed_bytes={needed}",
                 placement.own
             );
-            self.node.note_shortage(Some(&why));
+            self.node.topology().note_shortage(Some(&why));
             return Err(Error::new(Code::CacheFull, why));
         }
         let is_leaving = placement.map.sets.get(&listed.from).is_none_or(|from| from.weight == 0);
-        let is_drained = is_leaving && self.node.scaling().has_drained(listed.from);
+        let is_drained = is_leaving && self.node.topology().scaling().has_drained(listed.from);
         // Clients write meanwhile, and must not evict either.
         let usable = |max: u64| if is_drained { (max as f64 * CANCEL_FILL) as u64 } else { max };
         let limits = [
             stats.max_bytes.map(|max| ("memory limit", usable(max), stats.bytes.saturating_add(more))),
-            self.node.tier_stats().map(|tier| {
+            self.node.storage().tier_stats().map(|tier| {
                 ("--max-resident", usable(tier.unspillable_max), tier.unspillable_bytes + unspillable)
             }),
             stats.max_items.filter(|_| is_drained).map(|max| ("--max-items", usable(max), stats.items)),
@@ -161,7 +161,7 @@ impl Cluster {
                 "set {} is near its {limit}, so it takes no more slots of set {}",
                 placement.own, listed.from
             );
-            self.node.note_shortage(Some(&why));
+            self.node.topology().note_shortage(Some(&why));
             return Err(Error::new(Code::CacheFull, why));
         }
         let refuses = stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
@@ -171,7 +171,7 @@ impl Cluster {
             placement.own,
             if refuses { "takes no more slots" } else { "evicts keys" },
         );
-        if self.node.note_shortage(Some(&why)) && !refuses {
+        if self.node.topology().note_shortage(Some(&why)) && !refuses {
             tracing::warn!("{why}");
         }
         if refuses { Err(Error::new(Code::CacheFull, why)) } else { Ok(()) }

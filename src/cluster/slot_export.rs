@@ -55,7 +55,8 @@ impl Cluster {
             Ok((piece, reader.followed().map(|lsn| lsn.0), engine.stats().appended.0))
         });
         let (piece, followed, appended) = read.await?;
-        let (mut export, throttle, piece_len) = (self.export(), self.node.throttle(), piece.entries.len());
+        let (mut export, throttle, piece_len) =
+            (self.export(), self.node.topology().throttle(), piece.entries.len());
         let export = export.as_mut().filter(|export| export.id == id).ok_or_else(unknown)?;
         let (at, admitted) = (export.begun.elapsed(), throttle.admitted());
         throttle.set_rate(export.pace.note(Sample { at, piece_len, admitted, appended, followed }));
@@ -75,7 +76,7 @@ impl Cluster {
         let reader = run_blocking(move || read_out().map_err(Error::from_engine)).await?;
         let (stats, begun, mut export) = (self.node.stats(), Instant::now(), self.export());
         if export.as_ref().is_none_or(|other| other.id <= id) {
-            self.node.throttle().begin(slots.clone());
+            self.node.topology().throttle().begin(slots.clone());
             *export = Some(Export {
                 id,
                 reader: Arc::new(Mutex::new(reader)),
@@ -93,11 +94,12 @@ impl Cluster {
         self.hear_of(id).await?;
         let (is_frozen, barrier) = self
             .node
+            .topology()
             .change_placement(|placement| Ok(placement.as_mut().ok_or_else(no_cluster)?.freeze(id)))?;
         if !is_frozen {
             return Err(Error::invalid("that move is not under way, or not from this replica set"));
         }
-        self.node.throttle().end();
+        self.node.topology().throttle().end();
         // After a crash before this commit the slots are served again, and the new set gets no answer.
         self.node.wait_for(barrier).await?;
         Ok(Reply::Frozen(self.node.placement_lsn().0))
@@ -121,7 +123,7 @@ impl Cluster {
             |id| placement.as_deref().is_some_and(|now: &Placement| now.map.moves.contains_key(&id));
         let ended =
             self.export().take_if(|export| !is_listed(export.id) || export.deadline < Instant::now())?;
-        self.node.throttle().end();
+        self.node.topology().throttle().end();
         Some(ended.id)
     }
 }

@@ -94,8 +94,11 @@ impl Cluster {
         let Some((restarted, listed)) = placement.coming() else { return Ok(()) };
         *id = restarted;
         let Move { from, to, slots } = listed;
-        let progress =
-            self.node.operations.begin(Kind::SlotMove, format!("moving slots from set {from} to set {to}"));
+        let progress = self
+            .node
+            .monitor()
+            .operations
+            .begin(Kind::SlotMove, format!("moving slots from set {from} to set {to}"));
         let import =
             &mut Import { placement, id: *id, listed, attempt: self.begin_attempt(), bytes: 0, progress };
         let copied = tokio::select! {
@@ -125,7 +128,7 @@ impl Cluster {
 
     /// Otherwise the old set learns the end of a move only with its next report, and its clients wait until then.
     pub(super) async fn tell_old_set(&self, Placement { map, .. }: &Placement, listed: &Move) {
-        if let Ok(Some(common)) = self.node.common().await
+        if let Ok(Some(common)) = self.node.topology().common().await
             && let Err(error) =
                 ask(&*self.transport, map.nodes(listed.from), Some(&map.cluster), &Request::Learn(common))
                     .await
@@ -138,7 +141,7 @@ impl Cluster {
     async fn sync_remote(&self, Placement { map, .. }: &Placement, id: u64) -> Result<()> {
         let of_old_set = async {
             let Some(listed) =
-                map.moves.get(&id).filter(|_| !self.node.stored_zones().policy.voting.is_empty())
+                map.moves.get(&id).filter(|_| !self.node.topology().stored_zones().policy.voting.is_empty())
             else {
                 return Ok(BTreeSet::new());
             };
@@ -165,7 +168,7 @@ impl Cluster {
             return Ok(true);
         };
         import.progress.block(error.detail(), None);
-        let zones = self.node.zones_of_sets();
+        let zones = self.node.monitor().zones_of_sets();
         let sets = [import.listed.from, import.listed.to].into_iter().filter_map(|set| zones.get(&set));
         let bytes = sets.flat_map(|set| &set.members).filter_map(|member| Some(member.lag?.1)).sum();
         if lag.get_or_insert_with(Lag::new).is_overdue(bytes) {
@@ -178,7 +181,7 @@ impl Cluster {
     /// Steps 3 to 5: lets the old set freeze the slots, copies the last changes, and completes the move.
     async fn receive(&self, import: &mut Import<'_>, source: &Address) -> Result<()> {
         let Import { placement, id, listed, .. } = *import;
-        let (_receiving, frozen_at) = (self.node.receives(), Instant::now());
+        let (_receiving, frozen_at) = (self.node.topology().receives(), Instant::now());
         let _awaited = self.node.replication().leader_lease().await_quorum();
         let old = placement.map.nodes(listed.from);
         let (reply, _) =
@@ -361,7 +364,9 @@ impl Cluster {
             match changed.await? {
                 Ok(commit) => return commit.await.map(|done| done.outcome).map_err(Error::from_commit),
                 Err(error) if error.kind() == ErrorKind::Overloaded => self.node.room(bytes).await?,
-                Err(error) if error.kind() == ErrorKind::NeedsUpgrade => self.node.upgrade_format().await?,
+                Err(error) if error.kind() == ErrorKind::NeedsUpgrade => {
+                    self.node.config().upgrade_format().await?
+                }
                 Err(error) => return Err(Error::from_engine(error)),
             }
         }

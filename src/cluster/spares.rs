@@ -7,12 +7,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_client::Address;
+use futures_util::future::join_all;
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},
 };
-
-use futures_util::future::join_all;
 
 use super::{
     handlers::Cluster,
@@ -64,8 +63,13 @@ pub(super) async fn watch_spares(cluster: Arc<Cluster>) {
         for (spare, answer) in spares.iter().map(Address::to_string).zip(answers) {
             let Err(NoReply::Lost(why)) = answer else { continue };
             // The first failure is not listed, because a spare that was just stopped still counts as a caller.
-            let begin =
-                || cluster.node.operations.begin(Kind::AddMember, format!("connecting to the spare {spare}"));
+            let begin = || {
+                cluster
+                    .node
+                    .monitor()
+                    .operations
+                    .begin(Kind::AddMember, format!("connecting to the spare {spare}"))
+            };
             let progress = before.remove(&spare).map(|listed: Option<Progress>| listed.unwrap_or_else(begin));
             if let Some(progress) = &progress {
                 progress.block(format!("check its --advertise and its certificate: {why}"), None);
@@ -96,6 +100,7 @@ impl Cluster {
         let is_busy = losses.replacing.is_some()
             || self
                 .node
+                .monitor()
                 .own_operations()
                 .iter()
                 .any(|running| running.kind == Kind::ReplaceMember && !running.stalled);
@@ -132,7 +137,7 @@ impl Cluster {
 
     /// Prefers the zone of the dead member. If only some zones vote, no other will do.
     async fn spare_for(&self, name: &str, own: &[Address]) -> Result<Option<Address>> {
-        let view = self.node.set_view();
+        let view = self.node.log().set_view();
         let ZoneState { policy, members } = &view.state.zones;
         let dead = members.iter().find(|member| member.name == name || member.uid == name);
         if let Some(zone) = dead.and_then(|dead| dead.zone.as_deref()) {

@@ -39,9 +39,9 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
         let mut sets: Vec<_> = others
             .map(|(number, set)| (Some(*number), set.nodes.iter().map(|node| node.http.clone()).collect()))
             .collect();
-        let asks_upstream = !node.is_member() || node.set_view().relies_on_source;
+        let asks_upstream = !node.is_member() || node.log().set_view().relies_on_source;
         sets.extend(node.upstream().filter(|_| asks_upstream).map(|upstream| (None, vec![upstream.primary])));
-        node.survey.answers().retain(|known, _| sets.iter().any(|(number, _)| number == known));
+        node.topology().survey.retain(|known| sets.iter().any(|(number, _)| *number == known));
         asking.retain(|_, task| !task.is_finished());
         for (number, nodes) in sets {
             let cluster = placement
@@ -52,7 +52,7 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
             let ask = async move {
                 let state = state_of(&*transport, &nodes, cluster.as_deref()).await;
                 let pause = if state.writes { ASK_EVERY - TICK } else { Duration::ZERO };
-                node.survey.answers().insert(number, state);
+                node.topology().survey.record(number, state);
                 sleep(pause).await;
             };
             asking.entry(number).or_insert_with(|| tokio::spawn(ask.boxed()));

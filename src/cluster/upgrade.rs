@@ -19,8 +19,9 @@ use crate::{
 
 /// Lists an upgrade that has reached another set, but not that of this primary. Only an operator may continue it.
 pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
-    let newest = node.other_sets().into_iter().filter_map(|(_, state)| Some(state?.format_version)).max();
-    let own = node.format_version();
+    let newest =
+        node.topology().other_sets().into_iter().filter_map(|(_, state)| Some(state?.format_version)).max();
+    let own = node.config().format_version();
     // Each set takes version 2 by itself, when it needs that.
     let newest =
         newest.filter(|newest| *newest > own.max(FORMAT_COLLECTIONS) && node.role() == Role::Primary);
@@ -29,7 +30,9 @@ pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
         return;
     };
     let begin = || {
-        node.operations.begin(Kind::FormatUpgrade, format!("upgrading the format of set {}", placement.own))
+        node.monitor()
+            .operations
+            .begin(Kind::FormatUpgrade, format!("upgrading the format of set {}", placement.own))
     };
     listed.get_or_insert_with(begin).block(
         format!("it has version {own}, and another set has version {newest}"),
@@ -44,10 +47,10 @@ impl Cluster {
     /// `NeedsUpgrade`, which names the other sets and their reasons. Without a cluster, those of this set.
     pub(crate) async fn upgrade_format(&self, version: u16) -> Result<()> {
         let Some(placement) = self.node.placement().filter(|placement| !placement.is_awaited()) else {
-            return self.node.upgrade_format_to(version).await;
+            return self.node.config().upgrade_format_to(version).await;
         };
         if version >= FORMAT_OPERATIONS {
-            let own = self.node.check_upgrade(version);
+            let own = self.node.config().check_upgrade(version);
             let obstacles = self.on_all_sets(&placement, &Request::CanUpgradeTo(version), own).await;
             if !obstacles.is_empty() {
                 return Err(Error::new(
@@ -58,7 +61,8 @@ impl Cluster {
         }
         let request =
             if version == FORMAT_COLLECTIONS { Request::Upgrade } else { Request::UpgradeTo(version) };
-        let mut failures = self.on_all_sets(&placement, &request, self.node.upgrade_format_to(version)).await;
+        let mut failures =
+            self.on_all_sets(&placement, &request, self.node.config().upgrade_format_to(version)).await;
         if (1..placement.map.sets.len()).contains(&failures.len()) {
             failures.push(format!("All other sets have version {version} now"));
         }

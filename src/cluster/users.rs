@@ -25,21 +25,21 @@ impl Cluster {
     }
 
     async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
-        if !next.is_empty() && !self.node.has_stored_users() {
-            by.into_iter().try_for_each(|caller| self.node.check_caller(caller))?;
+        if !next.is_empty() && !self.node.access().has_stored_users() {
+            by.into_iter().try_for_each(|caller| self.node.access().check_caller(caller))?;
             // A set of an earlier release would ignore the users, and stay open.
-            self.node.require_format(FORMAT_ZONES, "stored users")?;
+            self.node.config().require_format(FORMAT_ZONES, "stored users")?;
             self.upgrade_format(FORMAT_ZONES).await?;
         }
-        let stored = self.node.store_users(next, by).await?;
+        let stored = self.node.access().store_users(next, by).await?;
         tokio::time::timeout(TELL_MAX, self.tell_all()).await.ok();
         Ok(stored)
     }
 
     pub(super) async fn users_revision(&self) -> Result<Reply> {
-        self.node.wait_for_lease().await;
-        match self.node.stores_users() {
-            true => Ok(Reply::UsersRevision(self.node.users_revision())),
+        self.node.log().wait_for_lease().await;
+        match self.node.access().stores_users() {
+            true => Ok(Reply::UsersRevision(self.node.access().users_revision())),
             false => Err(Error::new(Code::Behind, "this node may lack the current users")),
         }
     }
@@ -47,7 +47,7 @@ impl Cluster {
     /// Asks the primary that stores the users, which may be this node. `None`: its release cannot decode the request.
     async fn ask_about_users(&self, request: &Request) -> Result<Option<Reply>> {
         let nodes = match self.reply(request.clone(), "localhost").await? {
-            Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.no_primary()),
+            Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.topology().no_primary()),
             Reply::Ask(nodes) => nodes,
             reply => return Ok(Some(reply)),
         };

@@ -24,7 +24,7 @@ impl Cluster {
             )));
         }
         match self.node.placement() {
-            None => check(&policy, &self.node.set_state())?,
+            None => check(&policy, &self.node.monitor().set_state())?,
             Some(placement) => {
                 let checks = placement.map.sets.iter().map(async |(number, set)| {
                     let nodes: Vec<_> = set.nodes.iter().map(|node| node.http.clone()).collect();
@@ -36,7 +36,7 @@ impl Cluster {
                 join_all(checks).await.into_iter().collect::<Result<()>>()?;
             }
         }
-        let policy = self.node.store_zone_policy(policy).await?;
+        let policy = self.node.topology().store_zone_policy(policy).await?;
         tracing::info!("the zones have changed: {policy}");
         self.tell_all().await;
         Ok(policy)

@@ -53,7 +53,8 @@ fn next_limit(facts: Facts) -> Option<u64> {
 /// The bytes of the entries in memory, and their limit.
 fn usage(node: &Node) -> (u64, Option<u64>) {
     let stats = node.stats();
-    node.tier_stats()
+    node.storage()
+        .tier_stats()
         .map_or((stats.bytes, stats.max_bytes), |tier| (tier.resident_bytes, Some(tier.resident_target)))
 }
 
@@ -62,12 +63,13 @@ async fn set_limit(node: &Node, max: u64) -> Result<()> {
         node.engine().shrink_resident(max);
         return Ok(());
     }
-    node.change_here(
-        Change { max_bytes: Some(max), ..Change::default() },
-        node.policy().scope,
-        "memory of the container",
-    )
-    .await
+    node.live()
+        .change_here(
+            Change { max_bytes: Some(max), ..Change::default() },
+            node.storage().policy().scope,
+            "memory of the container",
+        )
+        .await
 }
 
 /// Checks the memory every second while the server runs. Returns at once if no container limits it.

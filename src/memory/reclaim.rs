@@ -39,7 +39,7 @@ pub fn start(node: &Arc<Node>) -> io::Result<()> {
 /// The overhead, and the most that is usual.
 fn overhead(node: &Node) -> Option<(u64, u64)> {
     let (resident, stats) = (system::resident()?.anonymous, node.stats());
-    let data = node.resident_bytes(&stats) + stats.tombstone_bytes;
+    let data = node.storage().resident_bytes(&stats) + stats.tombstone_bytes;
     Some((
         resident.saturating_sub(data + stats.log_buffer_bytes + node.traffic().unread.bytes() as u64),
         USUAL_BYTES + data / USUAL_PART,

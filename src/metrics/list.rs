@@ -41,15 +41,15 @@ metrics! {
     Gauge "snapshot_last_success_timestamp_seconds" [] "Time of the last snapshot, in seconds since 1970.", |from, out| if let Some(at) = from.stats.last_checkpoint_at { out.put(at.0 as f64 / 1000.0) };
     Counter "snapshot_failures_total" [] "Snapshots that have failed.", |from, out| out.put(from.node.engine().checkpoint_failures());
     Gauge "snapshot_last_failed" [] "1 if the last snapshot has failed. `/health` says why.", |from, out| out.put(from.node.engine().checkpoint_failure().is_some());
-    Gauge "backup_last_success_timestamp_seconds" [] "The moment that the last complete backup holds, in seconds since 1970. It survives restarts.", |from, out| if let Some(at) = from.node.last_backup() { out.put(at.0 as f64 / 1000.0) };
-    Gauge "tls_certificate_expiry_timestamp_seconds" [] "When the certificate of this server expires, in seconds since 1970.", |from, out| if let Some(at) = from.node.certificate_expiry() { out.put(at) };
+    Gauge "backup_last_success_timestamp_seconds" [] "The moment that the last complete backup holds, in seconds since 1970. It survives restarts.", |from, out| if let Some(at) = from.node.monitor().last_backup() { out.put(at.0 as f64 / 1000.0) };
+    Gauge "tls_certificate_expiry_timestamp_seconds" [] "When the certificate of this server expires, in seconds since 1970.", |from, out| if let Some(at) = from.node.monitor().certificate_expiry() { out.put(at) };
     Counter "scrub_damaged_total" [] "Damaged places that scrubbing has found.", |from, out| out.put(from.stats.scrub.damaged);
     Counter "scrub_repaired_total" [] "Damaged places that scrubbing has repaired.", |from, out| out.put(from.stats.scrub.repaired);
 
     Counter "keyspace_hits_total" [] "Reads that found their key.", |from, out| out.put(from.stats.hits);
     Counter "keyspace_misses_total" [] "Reads that did not find their key.", |from, out| out.put(from.stats.misses);
     Gauge "predicted_hit_ratio" ["memory_factor"] "The hit ratio that the primary would have with 0.5, 1, 2 and 4 times its memory. Absent with too little traffic.", |from, out| {
-        from.node.predicted_hit_ratios().into_iter().flatten().for_each(|(factor, ratio)| out.with([&factor.to_string()], ratio));
+        from.node.topology().predicted_hit_ratios().into_iter().flatten().for_each(|(factor, ratio)| out.with([&factor.to_string()], ratio));
     };
     Gauge "hottest_key_ratio" [] "Share of the reads that go to the most-read key, which `/v1/hotkeys` names.", |from, out| out.put(from.node.hot_keys().0.first().map_or(0.0, |hottest| hottest.share));
     Gauge "items" [] "Entries, including expired ones that are not removed yet.", |from, out| out.put(from.stats.items);
@@ -60,7 +60,7 @@ metrics! {
         out.with(["log_buffers"], from.stats.log_buffer_bytes);
     };
     Gauge "memory_limit_bytes" [] "Memory limit for entries, if there is one.", |from, out| if let Some(limit) = from.stats.max_bytes { out.put(limit) };
-    Gauge "memory_unevictable_bytes" [] "Memory of the entries that the eviction policy keeps. When it reaches the limit, writes are refused.", |from, out| out.put(from.node.unevictable_bytes(&from.stats));
+    Gauge "memory_unevictable_bytes" [] "Memory of the entries that the eviction policy keeps. When it reaches the limit, writes are refused.", |from, out| out.put(from.node.monitor().unevictable_bytes(&from.stats));
     Gauge "tier_resident_bytes" [] "With a tier: bytes of the entries in memory.", |from, out| if let Some(tier) = &from.tier { out.put(tier.resident_bytes) };
     Gauge "tier_resident_limit_bytes" [] "With a tier: `--max-resident`.", |from, out| if let Some(tier) = &from.tier { out.put(tier.max_resident) };
     Gauge "tier_unspillable_bytes" [] "With a tier: the resident bytes that cannot spill.", |from, out| if let Some(tier) = &from.tier { out.put(tier.unspillable_bytes) };
@@ -116,29 +116,29 @@ metrics! {
     Gauge "replica_set_nodes" ["state"] "In a replica set: the nodes that answer its primary, those that do not, and those that answer but cannot do their part.", |from, out| {
         let set = from.node.replica_set();
         if from.node.is_member() {
-            let broken = from.node.set_view().broken.len();
+            let broken = from.node.log().set_view().broken.len();
             out.with(["answering"], set.members.len().saturating_sub(set.silent.len() + broken) as u64);
             out.with(["broken"], broken as u64);
             out.with(["silent"], set.silent.len() as u64);
         }
     };
     Gauge "cluster_wanted_nodes" [] "The nodes that the platform should run. It covers all nodes that own slots. Take the maximum of all nodes.", |from, out| {
-        if let Some(nodes) = from.node.wanted_nodes() { out.put(nodes as u64) }
+        if let Some(nodes) = from.node.topology().wanted_nodes() { out.put(nodes as u64) }
     };
     Gauge "zone_lag_seconds" ["zone"] "With zones: the age of the oldest write that no member of this set in a zone has. It keeps growing while the link is down.", |from, out| {
-        from.node.set_view().state.zones.lags().for_each(|(zone, (ms, _))| out.with([zone], ms as f64 / 1e3));
+        from.node.log().set_view().state.zones.lags().for_each(|(zone, (ms, _))| out.with([zone], ms as f64 / 1e3));
     };
     Gauge "zone_lag_bytes" ["zone"] "Approximate size of the writes that the zone lacks.", |from, out| {
-        from.node.set_view().state.zones.lags().for_each(|(zone, (_, bytes))| out.with([zone], bytes));
+        from.node.log().set_view().state.zones.lags().for_each(|(zone, (_, bytes))| out.with([zone], bytes));
     };
     Gauge "replica_set_has_primary" [] "In a replica set: 1 if this node knows or is the primary. At 0 this node takes no writes.", |from, out| {
         if from.node.is_member() { out.put(u64::from(from.node.replica_set().primary.is_some())) }
     };
     Gauge "replica_set_writable" [] "In a replica set: 1 if writes can commit. At 0 `/health` says why they cannot.", |from, out| {
-        if from.node.is_member() { out.put(u64::from(from.node.set_view().trouble.is_none())) }
+        if from.node.is_member() { out.put(u64::from(from.node.log().set_view().trouble.is_none())) }
     };
     Gauge "replica_set_disk_delay_seconds" [] "In a replica set: how long the disk of this node takes for a write that a commit needs, or has taken so far.", |from, out| {
-        if from.node.is_member() { out.put(from.node.set_view().disk_delay.as_secs_f64()) }
+        if from.node.is_member() { out.put(from.node.log().set_view().disk_delay.as_secs_f64()) }
     };
     Gauge "replica_staleness_seconds" [] "On a replica: how old its data can be.", |from, out| if let Some(staleness) = from.node.staleness() { out.put(staleness.as_secs_f64()) };
 

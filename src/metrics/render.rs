@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn running_operations_are_listed_with_distinct_labels() {
         let node = Node::simulated();
-        let both = [(); 2].map(|()| node.operations.begin(crate::node::operations::Kind::Backup, "a backup"));
+        let both = [(); 2]
+            .map(|()| node.monitor().operations.begin(crate::node::operations::Kind::Backup, "a backup"));
         both.iter().for_each(|progress| progress.set_bytes(3, Some(7)));
         let row = "emberkeep_operation_left_bytes{kind=\"backup\",description=\"a backup\"} 7\n";
         assert_eq!(text(&node).matches(row).count(), 1);

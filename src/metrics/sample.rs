@@ -59,15 +59,15 @@ pub(super) struct Reading<'a> {
 impl<'a> Reading<'a> {
     pub(super) fn of(node: &'a Node) -> Reading<'a> {
         let traffic = node.traffic();
-        let mut operations = node.own_operations();
+        let mut operations = node.monitor().own_operations();
         // Prometheus refuses equal labels. The operation that has waited longest stays.
         operations.sort_by(|a, b| a.description.cmp(&b.description).then(b.idle_ms.cmp(&a.idle_ms)));
         operations.dedup_by(|a, b| a.description == b.description);
         Reading {
             node,
-            stats: node.reported_stats(),
-            tier: node.tier_stats(),
-            verdict: node.verdict(),
+            stats: node.storage().reported_stats(),
+            tier: node.storage().tier_stats(),
+            verdict: node.monitor().verdict(),
             operations,
             requests: traffic.http().map(|requests| requests.report()).unwrap_or_default(),
             commands: traffic.redis().map(|redis| redis.by_command.report()).unwrap_or_default(),

@@ -2,6 +2,7 @@
 //!
 //! `crate::replication`, which transfers the frames, updates this state.
 
+mod ack;
 pub(crate) mod leader_lease;
 pub(crate) mod read_index;
 mod replicas;
@@ -28,8 +29,8 @@ pub use self::{
     upstream::{AGE_UNKNOWN, HandOver, Link, Order, Upstream},
 };
 use super::{
-    Node,
     error::{Code, Error, Result},
+    storage::Storage,
 };
 pub use crate::placement::Advertised;
 use crate::sync::{Mutex, RwLock, RwLockReadGuard};
@@ -236,7 +237,22 @@ impl Replication {
     }
 }
 
-impl Node {
+/// The log as other nodes share it: the role of this node, its replicas or its primary, and the waits for commits.
+pub(crate) struct ReplicatedLog {
+    pub(super) storage: Arc<Storage>,
+    pub(super) replication: Replication,
+    names: OnceLock<Names>,
+}
+
+impl ReplicatedLog {
+    pub(super) fn new(storage: &Arc<Storage>) -> Arc<ReplicatedLog> {
+        Arc::new(ReplicatedLog {
+            storage: storage.clone(),
+            replication: Default::default(),
+            names: Default::default(),
+        })
+    }
+
     /// The state of replication.
     pub fn replication(&self) -> &Replication {
         &self.replication
@@ -255,24 +271,24 @@ impl Node {
     }
 
     /// The name of this node: in its replica set, else that of `--node-id`, else `local`.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let in_set = Some(self.set_view().name.clone()).filter(|name| !name.is_empty());
         in_set.or_else(|| self.replication.name.get().cloned()).unwrap_or_else(|| "local".to_owned())
     }
 
     /// Sets the name of `--node-id`, once.
-    pub(crate) fn set_name(&self, name: &str) {
+    pub fn set_name(&self, name: &str) {
         self.replication.name.get_or_init(|| name.to_owned());
     }
 
     /// Whether it takes writes or follows another node.
     pub fn role(&self) -> Role {
-        if self.replication.leader_lease.is_over() { Role::Replica } else { self.engine.role() }
+        if self.replication.leader_lease.is_over() { Role::Replica } else { self.storage.engine.role() }
     }
 
     /// Whether this node is in a replica set.
     pub fn is_member(&self) -> bool {
-        self.engine.is_member()
+        self.storage.engine.is_member()
     }
 
     /// The replica set that this node is in, with the primary of this moment.
@@ -290,28 +306,27 @@ impl Node {
         ReplicaSet { primary, last_primary: last.filter(|id| set.members.contains_key(id)), ..set }
     }
 
-    /// Whether this node was removed from its replica set. Its data is then stale.
+    /// Whether this node was removed from its replica set.
     pub fn was_removed(&self) -> bool {
         self.replication.set().is_removed
     }
 
     /// # Errors
     /// `Behind` on a removed member, which learns of no revocation and so serves no data.
-    pub(crate) fn refuse_if_removed(&self) -> Result<()> {
+    pub fn refuse_if_removed(&self) -> Result<()> {
         if self.was_removed() { Err(Error::new(Code::Behind, REMOVED)) } else { Ok(()) }
     }
 
-    /// Whether this node may have yet to receive API keys or users: from its primary, or from the cluster that its set joins.
-    pub(super) fn may_lack_keys(&self) -> bool {
+    /// Whether this is a replica that may lack recent writes of its primary.
+    pub(super) fn is_behind(&self) -> bool {
         const LAG_MAX: Duration = Duration::from_secs(1);
         let current_at = self.upstream().and_then(|upstream| upstream.current_at);
         let is_behind = self.replication.is_incomplete.load(Ordering::Relaxed)
-            || current_at.is_none_or(|at| self.uptime_since(at) > LAG_MAX);
+            || current_at.is_none_or(|at| self.storage.uptime_since(at) > LAG_MAX);
         self.role() == Role::Replica && is_behind
-            || self.placement().is_some_and(|placement| placement.is_awaited())
     }
 
-    /// Whether this member of a replica set still has to copy the data of the others. Its readers would miss entries.
+    /// Whether this member of a replica set still has to copy the data of the others.
     pub fn is_incomplete(&self) -> bool {
         self.role() == Role::Replica
             && (self.replication.is_incomplete.load(Ordering::Relaxed)

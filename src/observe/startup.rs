@@ -79,17 +79,18 @@ pub(crate) fn block_with(
             );
         }
     }
-    line(&mut out, "eviction", node.policy().name());
+    line(&mut out, "eviction", node.storage().policy().name());
     line(&mut out, "compression", &compression(settings));
     if settings.fsync != Fsync::Off {
         line(&mut out, "recovery", &recovery(node.recovery()));
         line(&mut out, "restart", &restart(&node.restart()));
         // A new copy has not learnt the version of its source yet.
         if !node.recovery().created {
-            line(&mut out, "format", &crate::node::upgrade::describe_format(node.format_version()));
+            line(&mut out, "format", &crate::node::upgrade::describe_format(node.config().format_version()));
         }
     }
-    let warning = if node.is_member_without_disk() { memory::warning_without_disks } else { memory::warning };
+    let warning =
+        if node.storage().is_member_without_disk() { memory::warning_without_disks } else { memory::warning };
     let out_of_reach = match node.engine().tier() {
         Some(tier) => warning(Some(tier.max_resident), allowed)
             .map(|text| text.replace("--max-memory", "--max-resident")),
@@ -109,7 +110,7 @@ pub(crate) fn block_with(
     }
     let access = match (node.requires_key(), node.has_keys()) {
         (false, _) => "clients need no key",
-        (true, false) if !node.has_closing_key() => {
+        (true, false) if !node.access().has_closing_key() => {
             "the Redis port has users; HTTP and gRPC are closed until there is an API key (--admin-key-file)"
         }
         (true, true) => "clients need a key",
@@ -160,7 +161,7 @@ fn line(out: &mut String, name: &str, text: &str) {
 
 /// The guarantee of a replica set.
 fn durability_of_set(node: &Node) -> String {
-    let usual = match node.is_memory_only() {
+    let usual = match node.storage().is_memory_only() {
         true => "none: a write is acknowledged when a majority has it in memory; nothing is kept on the disk",
         false => {
             "always: a write is acknowledged when a majority has it on disk; no kill, power cut or failover loses such a write"

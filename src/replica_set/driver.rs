@@ -96,7 +96,7 @@ impl Driver {
         options: Options,
     ) -> io::Result<Driver> {
         let network = Arc::new(Sockets::new(key));
-        if node.is_memory_only() {
+        if node.storage().is_memory_only() {
             return Driver::start_on(node, start, options, (NoLedger, Found::default()), network);
         }
         let ledger = open_ledger(node).map_err(|error| io::Error::other(error.detail().to_owned()))?;
@@ -114,7 +114,7 @@ impl Driver {
         let Start { hello, me, founds } = start;
         // An empty directory is incomplete until it has copied the data.
         node.replication().set_complete(hello.has_data || founds.is_some());
-        node.load_recovery_plan().map_err(|error| io::Error::other(error.detail().to_owned()))?;
+        node.topology().load_recovery_plan().map_err(|error| io::Error::other(error.detail().to_owned()))?;
         let executor = Executor::start(network.has_sockets())?;
         let runtime = executor.handle();
         let (proposer, proposed) = Proposer::new(node.replication().leader_lease().clone());
@@ -147,20 +147,20 @@ impl Driver {
                 (sentinel, redeliver),
             )))
         })?;
-        node.share_settings(Arc::<PeerHandlers>::downgrade(&handlers));
-        node.share_gate(Arc::<PeerHandlers>::downgrade(&handlers));
-        node.share_zones(Arc::<PeerHandlers>::downgrade(&handlers));
+        node.live().share_settings(Arc::<PeerHandlers>::downgrade(&handlers));
+        node.config().share_gate(Arc::<PeerHandlers>::downgrade(&handlers));
+        node.topology().share_zones(Arc::<PeerHandlers>::downgrade(&handlers));
         let own = Arc::downgrade(&handlers);
         handlers.consensus.decide_suffrage_by(move |id| {
             own.upgrade().map_or(Suffrage::Unknown, |own| own.layout().suffrage(id, &own.links.reports))
         });
-        if let Err(error) = node.apply_set_settings() {
+        if let Err(error) = node.live().apply_set_settings() {
             tracing::warn!("this member does not use the settings of its set: {error}");
         }
         // Before clients are served.
         Publisher::new(handlers.clone(), hello.clone()).publish();
         let consensus = &handlers.consensus;
-        consensus.time_syncs(node.ledger_sync_times.clone());
+        consensus.time_syncs(node.traffic().ledger_sync_times.clone());
         runtime.spawn(welcome(handlers.clone(), invited).boxed());
         runtime.spawn(propose(node.clone(), consensus.clone(), proposer, proposed).boxed());
         runtime.spawn(data.clone().abandon_stuck_replies().boxed());
@@ -249,7 +249,7 @@ impl std::fmt::Debug for Driver {
 /// Opens the ledger of this member, and creates it the first time. A ledger that is missing later is an error: the member would
 /// have forgotten its votes, and could lead without confirmed writes.
 fn open_ledger(node: &Node) -> Result<(Ledger, Found)> {
-    let (vfs, data_dir) = (node.vfs(), node.data_dir());
+    let (vfs, data_dir) = (node.storage().vfs(), node.data_dir());
     let decision = Decision::load(&*vfs, data_dir)?;
     let membership = decision.membership.clone().unwrap_or_default();
     if membership.has_ledger && !Ledger::exists(&*vfs, data_dir).map_err(Error::from_engine)? {

@@ -59,7 +59,7 @@ pub(super) async fn give_way(handlers: Arc<PeerHandlers>) {
         // The usual case, which needs no view of the set.
         if handlers.data.leads().is_some()
             && handlers.data.waiting().is_none()
-            && handlers.node.stuck_thread().is_none()
+            && handlers.node.monitor().stuck_thread().is_none()
             && handlers.node.stats().halted.is_none()
             && handlers.disk().problem(handlers.consensus.timing()).is_none()
         {
@@ -127,7 +127,7 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
         Err(panic) => tracing::error!("this member does not become the primary: {panic}"),
     }
     // Before the first lease, so that no client is served by the old map.
-    if let Err(error) = handlers.node.finish_recovery(consensus.id()) {
+    if let Err(error) = handlers.node.topology().finish_recovery(consensus.id()) {
         tracing::warn!("this member cannot finish its recovery yet: {error}");
         resign(handlers).await;
         return sleep(CANNOT_LEAD_PAUSE).await;
@@ -153,10 +153,10 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
 /// one has to begin again.
 async fn renew_lease(handlers: &PeerHandlers, term: u64) {
     let (node, mut renewed, mut led_at) = (&handlers.node, None, Instant::now());
-    let (mut suspends, mut roles) = (Suspends::new(node.monotonic()), handlers.consensus.roles());
+    let (mut suspends, mut roles) = (Suspends::new(node.storage().monotonic()), handlers.consensus.roles());
     while led_at.elapsed() < handlers.consensus.timing().patience() {
         // The clock of the node also runs while the machine is suspended. Read first, so that a pause shortens the lease.
-        let now = node.monotonic();
+        let now = node.storage().monotonic();
         let awake = suspends.awake_for(now);
         let lease = handlers.consensus.lease(term).filter(|lease| renewed.replace(*lease) != Some(*lease));
         let lease = lease.filter(|lease| awake.is_none_or(|awake| lease.age() < awake));

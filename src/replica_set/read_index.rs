@@ -33,7 +33,7 @@ async fn ask(handlers: &PeerHandlers) -> Option<Lsn> {
 impl PeerHandlers {
     /// Answers a follower whose log ends at `its`.
     pub(super) async fn read_index(&self, its: Lsn) -> Result<Vec<u8>, String> {
-        let position = self.node.commit_position().await.ok_or("this member is not the primary")?;
+        let position = self.node.log().commit_position().await.ok_or("this member is not the primary")?;
         if its < position {
             self.consensus.announce_commit();
         }

@@ -13,11 +13,11 @@ use super::{
     transport::{kinds::CHANGE, links::Lane},
 };
 use crate::node::{
-    Policy, Status,
+    ChangeSet, Changed, Policy, Status,
     access::Caller,
     error::{Code, Error, Result},
     run_blocking,
-    set_settings::{ChangeSet, Changed, Chosen, Stored, Values, is_nearly},
+    set_settings::{Chosen, Stored, Values, is_nearly},
 };
 
 /// The answer of the primary to a change.
@@ -45,13 +45,17 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
     loop {
         tick().await;
         let is_primary = handlers.is_primary();
-        let held = node.held_settings().clone();
+        let held = node.live().held_settings().clone();
         if held != Values::default() && handlers.all_can_read().unwrap_or(false) {
             handlers.change(held, None).await.ok();
         }
         // The flags of the others come with their reports.
-        let inputs =
-            Some((node.engine().config_lsn(), node.flags(), handlers.links.reports.latest(), is_primary));
+        let inputs = Some((
+            node.engine().config_lsn(),
+            node.live().flags(),
+            handlers.links.reports.latest(),
+            is_primary,
+        ));
         if std::mem::replace(&mut seen, inputs) == seen {
             continue;
         }
@@ -59,7 +63,7 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
         if applied.replace(state.clone()).as_ref() != Some(&state) {
             let node = node.clone();
             let apply = move || {
-                node.apply_set_settings()?;
+                node.live().apply_set_settings()?;
                 // The limit may have been lowered while this member could not evict.
                 let max = node.stats().max_bytes.filter(|_| is_primary);
                 max.map_or(Ok(()), |max| node.engine().set_max_bytes(max).map_err(Error::from_engine))
@@ -71,8 +75,8 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
         let Some(flags) = handlers.all_flags().filter(|_| is_primary) else { continue };
         let facts = Some((state.0, flags.clone()));
         if facts != decided {
-            let follow = if node.has_joined() { follow_flags_in_cluster } else { follow_flags };
-            match node.store_settings(|stored| follow(stored, &flags)).map(|b| node.request(b)) {
+            let follow = if node.live().has_joined() { follow_flags_in_cluster } else { follow_flags };
+            match node.live().store_settings(|stored| follow(stored, &flags)).map(|b| node.request(b)) {
                 Ok(()) => decided = facts,
                 Err(_) => seen = None,
             }
@@ -155,7 +159,10 @@ impl PeerHandlers {
     fn all_flags(&self) -> Option<Vec<Values>> {
         let mut fresh = self.links.reports.fresh();
         let others = self.consensus.others().into_keys().map(|id| Some(fresh.remove(&id)?.report?.flags));
-        others.chain([Some(self.node.flags())]).collect::<Option<Vec<_>>>().filter(|flags| flags.len() > 1)
+        others
+            .chain([Some(self.node.live().flags())])
+            .collect::<Option<Vec<_>>>()
+            .filter(|flags| flags.len() > 1)
     }
 
     /// Whether all members run a release that can read stored settings.
@@ -172,7 +179,7 @@ impl PeerHandlers {
         let is_known =
             |id: &u64| answers.contains_key(id) || reports.iter().any(|report| report.sees.contains_key(id));
         match self.consensus.others().into_iter().find(|(id, _)| !is_known(id)) {
-            Some((_, member)) if self.node.stored_settings().is_empty() => {
+            Some((_, member)) if self.node.live().stored_settings().is_empty() => {
                 let what = "has not answered since the other members started, and may run a release that cannot read the \
                             settings of a set: start or replace it first";
                 Err(Error::new(Code::Behind, format!("{} {what}", member.name)))
@@ -206,14 +213,14 @@ impl PeerHandlers {
             return Ok(Outcome::NotYet);
         }
         let (node, flags) = (self.node.clone(), self.common_flags());
-        node.wait_for_lease().await;
+        node.log().wait_for_lease().await;
         if !self.is_primary() {
             return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
         }
-        by.iter().try_for_each(|caller| node.check_caller(caller))?;
-        node.wait_for(node.store_settings(|stored| stored.change(change, flags))?).await?;
+        by.iter().try_for_each(|caller| node.access().check_caller(caller))?;
+        node.wait_for(node.live().store_settings(|stored| stored.change(change, flags))?).await?;
         let lsn = node.engine().config_lsn().0;
-        match run_blocking(move || node.apply_set_settings()).await {
+        match run_blocking(move || node.live().apply_set_settings()).await {
             Err(error) if error.code() == Code::CacheFull => {
                 Ok(Outcome::Stored(lsn, Some(error.detail().to_owned())))
             }
@@ -244,12 +251,12 @@ impl PeerHandlers {
 
     /// The health check of the settings.
     pub(super) fn settings_check(&self, stored: &Stored) -> (Status, String) {
-        let (own, members) = (self.node.flags(), self.consensus.members());
+        let (own, members) = (self.node.live().flags(), self.consensus.members());
         let show = |values: &Values| {
             let memory = values.max_bytes.map_or_else(|| "none".to_owned(), |max| max.to_string());
             format!("--max-memory {memory} --eviction {}", values.eviction.as_deref().unwrap_or_default())
         };
-        let in_force = self.node.held_settings().clone().or(stored.values()).or(self.common_flags());
+        let in_force = self.node.live().held_settings().clone().or(stored.values()).or(self.common_flags());
         let is_alike = |other: &Values| {
             own.eviction == other.eviction
                 && own
@@ -315,19 +322,19 @@ impl ChangeSet for PeerHandlers {
                         // The set has the change in any case, and this member applies it when it arrives.
                         node.wait_for_seq(lsn, SETTINGS_ARRIVAL_MAX).await.ok();
                     }
-                    node.held_settings().forget(&change);
+                    node.live().held_settings().forget(&change);
                     excess
                 }
                 Outcome::NotYet => {
                     tracing::warn!(
                         "a member runs an earlier release, so the others get this setting only after its upgrade"
                     );
-                    let mut held = node.held_settings();
+                    let mut held = node.live().held_settings();
                     *held = change.or(held.clone());
                     None
                 }
             };
-            run_blocking(move || node.apply_set_settings()).await?;
+            run_blocking(move || node.live().apply_set_settings()).await?;
             excess.map_or(Ok(()), |why| Err(Error::new(Code::CacheFull, why)))
         })
     }
@@ -335,7 +342,7 @@ impl ChangeSet for PeerHandlers {
     fn common_flags(&self) -> Values {
         let others =
             self.links.reports.all().into_values().filter_map(|answered| Some(answered.report?.flags));
-        common_flags(&others.chain([self.node.flags()]).collect::<Vec<_>>())
+        common_flags(&others.chain([self.node.live().flags()]).collect::<Vec<_>>())
     }
 }
 

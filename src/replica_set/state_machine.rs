@@ -75,7 +75,7 @@ impl EngineData {
     }
 
     pub(super) fn zone(&self) -> Option<&String> {
-        self.node.zone()
+        self.node.topology().zone()
     }
 
     /// The state of the disk under the engine's log.
@@ -92,7 +92,7 @@ impl EngineData {
         }
         let pending_ms = stalled.map_or(0, |(since, _)| excess_ms(since.elapsed(), self.proposer.last_len()));
         // A primary whose tier hangs or takes no values gives way, as with the disk of its log.
-        let tier = self.node.tier_stats();
+        let tier = self.node.storage().tier_stats();
         let pending_ms = pending_ms.max(tier.as_ref().map_or(0, |tier| tier.hung_for.as_millis() as u64));
         let is_of_tier = !stats.disk_full && tier.as_ref().is_some_and(|tier| tier.problem.is_some());
         let is_full = stats.disk_full || is_of_tier && tier.is_some_and(|tier| tier.hung_for.is_zero());
@@ -140,9 +140,12 @@ impl EngineData {
     pub(super) fn lead(&self, term: u64, base: u64) -> Result<(), Error> {
         let _changing = self.changing.lock();
         // It must not evict by a limit or a policy that the set has replaced.
-        self.node.apply_set_settings().ok();
+        self.node.live().apply_set_settings().ok();
         self.proposer.take(term);
-        self.node.engine().lead(base.max(self.node.term_base()) + term).inspect_err(|_| self.proposer.leave())
+        self.node
+            .engine()
+            .lead(base.max(self.node.topology().term_base()) + term)
+            .inspect_err(|_| self.proposer.leave())
     }
 
     /// Makes the LSNs of all later writes greater than `lsn`, which is of another data set; `term` and `base` as for
@@ -152,9 +155,9 @@ impl EngineData {
         if node.stats().appended > lsn {
             return Ok(());
         }
-        let base = base.max(node.term_base()).max((lsn.term() + 1).saturating_sub(term));
+        let base = base.max(node.topology().term_base()).max((lsn.term() + 1).saturating_sub(term));
         // A majority has the base on disk before an LSN of that term is used, so no later primary uses the same term.
-        node.wait_for(node.raise_term_base(base)?).await?;
+        node.wait_for(node.topology().raise_term_base(base)?).await?;
         let engine = node.engine().clone();
         let above = move || engine.number_above(lsn, base + term).map_err(node::error::Error::from_engine);
         run_blocking(above).await?.await.map(drop).map_err(node::error::Error::from_commit)
@@ -262,7 +265,7 @@ impl Data for EngineData {
             return Time { now: engine.now().0, is_agreed };
         }
         // The system clock may have been corrected since startup.
-        let now = self.node.clock_lag().to_log(engine.moment().now());
+        let now = self.node.config().clock_lag().to_log(engine.moment().now());
         Time { now: now.max(engine.time_floor()).0, is_agreed }
     }
 
@@ -317,10 +320,10 @@ impl EngineData {
     /// would need another copy, and fall further behind between the two.
     fn wait_for_copy(&self, primary: &Address, upto: u64) -> Result<(), String> {
         let progress = || (self.last(), self.node.replication().received());
-        let (mut seen, mut seen_at) = (progress(), self.node.monotonic());
+        let (mut seen, mut seen_at) = (progress(), self.node.storage().monotonic());
         loop {
             if progress() != seen {
-                (seen, seen_at) = (progress(), self.node.monotonic());
+                (seen, seen_at) = (progress(), self.node.storage().monotonic());
             }
             let silence = self.node.uptime_since(seen_at);
             if self.reaches(upto)? && (self.node.replication().is_live() || silence > SOURCE_SILENCE_MAX) {

@@ -25,11 +25,11 @@ use crate::node::{
 
 /// Marks this member when another one is marked: it is new, or has missed the request.
 pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
-    while handlers.node.format_version() < FORMAT_MAX {
+    while handlers.node.config().format_version() < FORMAT_MAX {
         tick().await;
         let version = handlers.format_version();
-        if version > handlers.node.format_version()
-            && let Err(error) = handlers.node.mark_format(version).await
+        if version > handlers.node.config().format_version()
+            && let Err(error) = handlers.node.config().mark_format(version).await
         {
             tracing::debug!("this member has not upgraded its format yet: {error}");
         }
@@ -40,7 +40,7 @@ impl PeerHandlers {
     /// The highest version with which a member is known to be marked.
     fn format_version(&self) -> u16 {
         let reports = self.links.reports.all().into_values().filter_map(|answered| answered.report);
-        reports.map(|report| report.format).fold(self.node.format_version(), u16::max)
+        reports.map(|report| report.format).fold(self.node.config().format_version(), u16::max)
     }
 
     /// Refuses a node that reads versions up to `format_max` only.
@@ -71,7 +71,8 @@ impl PeerHandlers {
     pub(super) async fn admit_all(&self, invited: &BTreeMap<u64, Member>) -> Result<MutexGuard<'_, ()>> {
         let closed = self.gate.lock().await;
         // The survivors of a recovery have the data, and one that is down must not hold up the others.
-        let is_recovered = self.node.recovery_plan().is_some_and(|plan| plan.id == self.consensus.id());
+        let is_recovered =
+            self.node.topology().recovery_plan().is_some_and(|plan| plan.id == self.consensus.id());
         if self.format_version() > 1 && self.consensus.others().is_empty() && !is_recovered {
             for member in invited.values() {
                 let address = member.http.parse().map_err(Error::invalid)?;
@@ -88,10 +89,11 @@ impl PeerHandlers {
         match kind {
             _ if version > FORMAT_MAX => Err(format!("this release cannot read format version {version}")),
             CAN_UPGRADE | CAN_UPGRADE_TO => {
-                serde_json::to_vec(&self.node.old_replicas(version)).map_err(|error| error.to_string())
+                serde_json::to_vec(&self.node.log().old_replicas(version)).map_err(|error| error.to_string())
             }
             _ => self
                 .node
+                .config()
                 .mark_format(version)
                 .await
                 .map(|()| vec![])
@@ -137,7 +139,7 @@ impl UpgradeSet for PeerHandlers {
                 join_all(others.iter().map(|(id, member)| self.obstacles(*id, member, version)))
                     .await
                     .concat();
-            obstacles.extend(self.node.old_replicas(version));
+            obstacles.extend(self.node.log().old_replicas(version));
             refuse_upgrade(version, &obstacles)
         })
     }
@@ -154,7 +156,7 @@ impl UpgradeSet for PeerHandlers {
                     join_all(others.iter().map(|(id, member)| self.mark(*id, member, version))).await;
                 refuse_upgrade(version, &failed.into_iter().flatten().collect::<Vec<_>>())?;
             }
-            self.node.mark_format(version).await
+            self.node.config().mark_format(version).await
         })
     }
 }

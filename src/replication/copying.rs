@@ -44,7 +44,10 @@ struct Round {
 impl Copying {
     pub fn begin(node: &Node) -> Copying {
         Copying {
-            progress: node.operations.begin(Kind::Copy, format!("copying the data to node {}", node.name())),
+            progress: node
+                .monitor()
+                .operations
+                .begin(Kind::Copy, format!("copying the data to node {}", node.log().name())),
             snapshot_bytes: 0,
             log_bytes: 0,
             snapshot_steps: None,
@@ -172,7 +175,7 @@ mod tests {
         assert!(chase(&mut Copying::begin(&node), 120).await <= 30);
         let mut copying = Copying::begin(&node);
         chase(&mut copying, 80).await;
-        let operation = node.own_operations().remove(0);
+        let operation = node.monitor().own_operations().remove(0);
         assert!(operation.stalled && operation.problem.unwrap().contains("writes arrive faster"));
     }
 

@@ -52,13 +52,13 @@ pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>)
         let refused = match peer.succeed(node.names(), data_set, node.stats().appended.term()).await {
             Ok(()) => {
                 tracing::info!("{left} knows that this node is its successor");
-                if let Err(error) = node.old_primary_knows() {
+                if let Err(error) = node.topology().old_primary_knows() {
                     tracing::warn!("{left} will be informed again after a restart: {error}");
                 }
                 return;
             }
             Err(Refused(Refusal::Fork(why))) => {
-                node.note_rival(&why);
+                node.topology().note_rival(&why);
                 why
             }
             // Another server may have this address until the old primary returns.

@@ -278,7 +278,7 @@ impl<'a> Connection<'a> {
         }
         if let Some(next) = self.node.replication().alternative(&self.primary) {
             tracing::warn!("this replica cannot reach {}, and follows {next} now", self.primary);
-            if let Err(error) = self.node.follow_another(next) {
+            if let Err(error) = self.node.topology().follow_another(next) {
                 tracing::warn!("this replica keeps its old primary: {error}");
             }
         }
@@ -320,8 +320,9 @@ impl<'a> Connection<'a> {
                 let members = status.members.iter().filter_map(|member| member.parse().ok()).collect();
                 self.node.replication().set_alternatives(members);
                 self.follower.met(&status).map_err(Refused)?;
-                if source.format_version > self.node.format_version() {
+                if source.format_version > self.node.config().format_version() {
                     self.node
+                        .config()
                         .mark_format(source.format_version)
                         .await
                         .map_err(|e| Refused(Refusal::Other(e.to_string())))?;
@@ -471,7 +472,7 @@ impl<'a> Connection<'a> {
 
     fn take_one(&mut self, record: Record<'_>, out: &mut Vec<u8>) -> Result<(), NoReply> {
         let replication = self.node.replication();
-        let now = self.node.monotonic();
+        let now = self.node.storage().monotonic();
         replication.report(&self.primary, |upstream| upstream.heard_at = Some(now));
         if matches!(record, Record::Frames(_)) && *self.follower.link() != Link::Following {
             self.follower.frames_arrive();

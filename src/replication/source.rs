@@ -90,7 +90,7 @@ impl Source {
             () = tokio::time::sleep(COMMIT_WAIT), if self.node.is_member() => self.engine().agreed_position(),
         };
         let node = self.node.clone();
-        let was_promoted = run_blocking(move || node.was_promoted()).await?;
+        let was_promoted = run_blocking(move || node.topology().was_promoted()).await?;
         Ok(Status {
             // A replica that takes over will be the primary itself, so it names none.
             primary: match &*self.node.replication().orders().borrow() {
@@ -165,11 +165,18 @@ impl Source {
         let name = address.as_ref().map_or_else(|| "none, a copy or a backup".to_owned(), Address::to_string);
         tracing::info!("the log is sent to another node, replica={name} after={}", log.position().lsn);
         // Before it receives a frame, because it could be promoted from then on.
-        if let Some(Err(error)) = address.as_ref().map(|address| self.node.remember_replica(address)) {
+        if let Some(Err(error)) =
+            address.as_ref().map(|address| self.node.topology().remember_replica(address))
+        {
             tracing::warn!("after a restart this node will not ask {name} whether it was promoted: {error}");
         }
         let join = |replica| {
-            self.node.replica_joined(replica, log.position().lsn, log.bytes_behind().unwrap_or(0), format_max)
+            self.node.log().replica_joined(
+                replica,
+                log.position().lsn,
+                log.bytes_behind().unwrap_or(0),
+                format_max,
+            )
         };
         let id = replica.map(join);
         let (from, to) = tokio::io::split(io);
@@ -198,7 +205,7 @@ impl Source {
         let (mut frames, mut small, mut is_released) = (Vec::new(), Vec::new(), false);
         let role = self.node.role();
         // A replica learns of version 2 from the frames, and of later ones from the status.
-        let format = self.node.format_version().max(FORMAT_COLLECTIONS);
+        let format = self.node.config().format_version().max(FORMAT_COLLECTIONS);
         let (at_begin, mut is_backup) = (self.engine().stats().durable, id.is_none());
         loop {
             small.clear();
@@ -222,7 +229,7 @@ impl Source {
                     } else if self.node.role() != role && end.borrow().is_none() {
                         // Makes the other node ask again which one is the primary.
                         Record::End("the role of this node has changed").encode(&mut small);
-                    } else if id.is_some() && self.node.format_version() > format {
+                    } else if id.is_some() && self.node.config().format_version() > format {
                         Record::End("the format of the data set was upgraded").encode(&mut small);
                     } else {
                         if self.node.settings().fsync == Fsync::Never {
@@ -231,7 +238,7 @@ impl Source {
                         }
                         let durable = self.engine().stats().durable;
                         if let Some(id) = id {
-                            self.node.announced_to_replica(id, durable);
+                            self.node.log().announced_to_replica(id, durable);
                         }
                         let age = self.node.staleness().unwrap_or_default();
                         Record::Position(durable, self.engine().now(), age).encode(&mut small);
@@ -239,14 +246,14 @@ impl Source {
                 }
             }
             // After the read, because these frames may be newer than a revocation.
-            if let Err(revoked) = self.node.check_log_reader(pass).await {
+            if let Err(revoked) = self.node.access().check_log_reader(pass).await {
                 return revoked.detail().to_owned();
             }
             // After the read: the mark precedes the first frame that needs it.
-            if self.node.format_version() > format_max {
+            if self.node.config().format_version() > format_max {
                 small.clear();
                 frames.clear();
-                Record::End(&too_new(self.node.format_version())).encode(&mut small);
+                Record::End(&too_new(self.node.config().format_version())).encode(&mut small);
             }
             let ends = small[4] == 3;
             let write = async {
@@ -285,7 +292,7 @@ impl Source {
             match record::decode(&buffer) {
                 Ok(Some((Record::Applied(lsn, bytes), len))) => {
                     if let Some(id) = id {
-                        self.node.replica_confirmed(id, lsn, bytes);
+                        self.node.log().replica_confirmed(id, lsn, bytes);
                     }
                     buffer.drain(..len);
                 }

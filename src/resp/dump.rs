@@ -49,7 +49,7 @@ pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, b
     let mut dump =
         Dump { node, file: Writer::of_dialect(out, read_by.dialect())?, read_by, has_timed_fields: false };
     dump.file.property(ORIGIN, &origin(node))?;
-    let functions = node.functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
+    let functions = node.config().functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
     node.engine().committed_config().wait().map_err(io::Error::other)?;
     functions.libraries.iter().try_for_each(|library| dump.file.library(&library.code))?;
     // Read before the lists, so an element that is pushed back meanwhile is written twice, and is not lost.

@@ -109,8 +109,8 @@ impl DumpFile {
     /// Notes that the data of this node includes what the present file has. If that fails, the file is only protected needlessly.
     pub fn adopt(&self, node: &Node) {
         let identity = self.identity();
-        if !node.is_memory_only()
-            && let Err(error) = node.write_note(NOTE, identity.as_deref().unwrap_or_default())
+        if !node.storage().is_memory_only()
+            && let Err(error) = node.storage().write_note(NOTE, identity.as_deref().unwrap_or_default())
         {
             tracing::warn!("cannot write the file exports/{NOTE}: {error}");
         }
@@ -120,7 +120,8 @@ impl DumpFile {
     /// Whether there is a file that this node has neither loaded nor written.
     fn is_unknown(&self, node: &Node) -> bool {
         let known = self.known.lock().clone();
-        self.identity().is_some_and(|now| Some(now) != known.or_else(|| node.read_note(NOTE).ok()?))
+        self.identity()
+            .is_some_and(|now| Some(now) != known.or_else(|| node.storage().read_note(NOTE).ok()?))
     }
 
     /// Whether any Emberkeep has written the file.
@@ -168,7 +169,7 @@ impl DumpFile {
         let is_due =
             self.lock().lsn != Some(node.stats().appended) && (self.read_by.is_some() || self.path.exists());
         // Without a log, the file is all that a restart has.
-        if is_due && self.read_by.is_some() && !node.is_memory_only() && self.is_unknown(node) {
+        if is_due && self.read_by.is_some() && !node.storage().is_memory_only() && self.is_unknown(node) {
             let why = format!(
                 "{} is not written, because this server has not loaded that file: SAVE replaces it, and keeps it under another name",
                 self.path.display()
@@ -186,7 +187,7 @@ impl DumpFile {
         let mut last = node.uptime();
         loop {
             tokio::time::sleep(SCHEDULE_POLL).await;
-            if node.checkpoint_interval().is_some_and(|interval| node.uptime() >= last + interval) {
+            if node.live().checkpoint_interval().is_some_and(|interval| node.uptime() >= last + interval) {
                 // The log has the error.
                 self.refresh(node).await.ok();
                 last = node.uptime();
@@ -209,7 +210,7 @@ impl DumpFile {
             return Err(self.fail(node, why));
         }
         tracing::info!("{} was saved", self.path.display());
-        node.report_dump(None);
+        node.monitor().report_dump(None);
         let mut saves = self.lock();
         saves.has_failed = false;
         (saves.lsn, saves.ended_at) = (Some(lsn), Some(node.now().0 / 1000));
@@ -219,7 +220,7 @@ impl DumpFile {
     fn fail(&self, node: &Node, why: String) -> Error {
         tracing::warn!("{why}");
         self.lock().has_failed = true;
-        node.report_dump(Some(why.clone()));
+        node.monitor().report_dump(Some(why.clone()));
         Error::new(Code::Io, why)
     }
 

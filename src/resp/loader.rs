@@ -121,7 +121,7 @@ impl Loader {
             };
             shared.node.request(barrier);
             match done {
-                Err(Fail::NoRoom(bytes)) => shared.node.room_for_retry(bytes).await?,
+                Err(Fail::NoRoom(bytes)) => shared.node.log().room_for_retry(bytes).await?,
                 done => return Ok(done.err().map(|fail| fail.to_string())),
             }
         }

@@ -162,8 +162,8 @@ impl Redelivery {
                 })
             };
             // A pop from just before a stop of writes is still settled.
-            let done =
-                delete(false).or_else(|e| if node.has_stopped_writes() { delete(true) } else { Err(e) });
+            let done = delete(false)
+                .or_else(|e| if node.import_mode().has_stopped_writes() { delete(true) } else { Err(e) });
             ticket.count = done.map_or(ticket.count, |()| 0);
         }
     }
@@ -215,7 +215,7 @@ impl Redelivery {
     /// Pushes every copy back while writes are stopped, so that the lists have all jobs. Returns the number of keys that keep
     /// copies, because they have another type now.
     pub async fn push_back_all(&self, node: &Arc<Node>) -> Result<usize, Error> {
-        if !node.has_stopped_writes() {
+        if !node.import_mode().has_stopped_writes() {
             return Err(Error::invalid("writes are not stopped"));
         }
         let left = async {

@@ -37,7 +37,7 @@ pub fn info(shared: &Shared, out: &mut String) {
     let primary = set.last_primary.and_then(|id| ports.get(&id));
     write!(out, "sentinel_masters:{}\r\n", primary.iter().len()).expect("writing to a string does not fail");
     if let Some(primary) = primary {
-        let status = if shared.node.set_view().trouble.is_none() { "ok" } else { "odown" };
+        let status = if shared.node.log().set_view().trouble.is_none() { "ok" } else { "odown" };
         let (name, host, port, nodes) =
             (&shared.settings.sentinel_name, primary.host(), primary.port(), ports.len());
         write!(

@@ -221,7 +221,7 @@ impl Session {
 
     #[inline]
     pub fn has_outdated_users(&self, shared: &Shared) -> bool {
-        self.pass.as_ref().is_some_and(|pass| shared.node.lacks_users_for(pass))
+        self.pass.as_ref().is_some_and(|pass| shared.node.access().lacks_users_for(pass))
     }
 
     fn renew_pass(&mut self, shared: &Shared) {
@@ -231,7 +231,7 @@ impl Session {
         let may_be_default = renewed.is_none() && !is_revoked && !self.client.is_killed();
         self.set_pass(
             shared,
-            if may_be_default { node.default_pass(self.client.peer.ip()) } else { renewed },
+            if may_be_default { node.access().default_pass(self.client.peer.ip()) } else { renewed },
         );
         if is_revoked || self.permissions != before && !self.may_keep_listening() {
             self.set_pass(shared, None);

@@ -186,7 +186,7 @@ impl Shared {
     /// Publishes the keyspace notifications that the node is set to.
     pub fn take_notifications(&self) {
         // The letters cannot change meanwhile, so of two threads the later one sets the later letters.
-        let letters = self.node.notifications();
+        let letters = self.node.live().notifications();
         let letters = letters.borrow();
         self.changes.notifications.set_letters(&letters);
         self.changes.adjust();
@@ -194,7 +194,7 @@ impl Shared {
 
     /// Does that whenever they change, also through another member of the replica set.
     pub async fn follow_notifications(&self) {
-        let mut letters = self.node.notifications();
+        let mut letters = self.node.live().notifications();
         self.take_notifications();
         while letters.changed().await.is_ok() {
             self.take_notifications();
@@ -254,7 +254,7 @@ impl Shared {
     pub fn disconnect_revoked(&self) {
         for client in self.clients() {
             let pass = client.about().pass.clone();
-            if pass.is_some_and(|pass| self.node.check_pass(&pass).is_err() && pass.has_key()) {
+            if pass.is_some_and(|pass| self.node.access().check_pass(&pass).is_err() && pass.has_key()) {
                 client.kill();
             }
         }
@@ -263,10 +263,10 @@ impl Shared {
 
     /// Closes them whenever the users or keys may have changed. An active connection notices that by itself.
     pub async fn follow_revocations(&self) {
-        let mut seen = self.node.access_version();
+        let mut seen = self.node.access().access_version();
         loop {
             tokio::time::sleep(REVOCATIONS_POLL).await;
-            if std::mem::replace(&mut seen, self.node.access_version()) != seen {
+            if std::mem::replace(&mut seen, self.node.access().access_version()) != seen {
                 self.disconnect_revoked();
             }
         }

@@ -91,7 +91,7 @@ impl Service {
             left.extend(op.as_ref().map(|op| Part { at, op, slot: slot_of(&op.key) }));
             results.push(op.and_then(|_| Err(moving())));
         }
-        if node.throttle().is_on() {
+        if node.topology().throttle().is_on() {
             Box::pin(self.wait_for_turn_of(&left)).await;
         }
         // Only the node that the client has asked retries. Otherwise every node on the way would.
@@ -117,10 +117,12 @@ impl Service {
                     };
                     results[at] = result.map_err(|error| match error.code() {
                         // No key ever arrives on a detached copy.
-                        Code::Moving => node.refuse_detached(NOT_IN_COPY).err().unwrap_or_else(|| {
-                            moved.insert(slot);
-                            error
-                        }),
+                        Code::Moving => {
+                            node.topology().refuse_detached(NOT_IN_COPY).err().unwrap_or_else(|| {
+                                moved.insert(slot);
+                                error
+                            })
+                        }
                         _ => error,
                     });
                     // Lets other requests of this thread run.
@@ -146,7 +148,7 @@ impl Service {
 
     /// The writes of a batch to moving slots take one turn together.
     async fn wait_for_turn_of(&self, parts: &[Part<'_>]) {
-        let (throttle, mut moving, mut bytes) = (self.node.throttle(), None, 0);
+        let (throttle, mut moving, mut bytes) = (self.node.topology().throttle(), None, 0);
         for Part { op, slot, .. } in parts.iter().filter(|part| throttle.covers(part.slot)) {
             bytes += match &op.action {
                 Action::Get => continue,
@@ -210,7 +212,7 @@ impl Service {
     ) -> Result<Outcome> {
         let (node, key, condition, level) =
             (&self.node, call.key(&op.key), op.guard.condition(), call.durability);
-        node.refuse_fenced()?;
+        node.topology().refuse_fenced()?;
         match &op.action {
             Action::Get => {
                 let entry = node.get_in(key).await?.ok_or_else(Error::key_not_found)?;

@@ -135,7 +135,7 @@ impl Admission {
     /// # Errors
     /// As [`Node::check_pass`].
     pub(crate) fn check(admission: Option<&Arc<Admission>>) -> Result<()> {
-        admission.map_or(Ok(()), |admission| admission.node.check_pass(&admission.pass))
+        admission.map_or(Ok(()), |admission| admission.node.access().check_pass(&admission.pass))
     }
 }
 

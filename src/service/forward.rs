@@ -102,9 +102,9 @@ impl Hop {
     }
 
     pub(super) fn to_primary(node: &Node, request: &HeaderMap) -> Result<Hop> {
-        node.refuse_detached("it is read-only, and this request needs a primary")?;
+        node.topology().refuse_detached("it is read-only, and this request needs a primary")?;
         let Some(upstream) = node.upstream() else {
-            return Err(node.no_primary());
+            return Err(node.topology().no_primary());
         };
         if let Link::OtherData(why) = &upstream.link {
             let what = "nothing was written: the primary of this replica has other data";
@@ -128,7 +128,8 @@ impl Hop {
 /// of this detached copy. A replica of the copy would receive the map of the live cluster.
 pub(crate) fn check_received(node: &Node, kind: Kind, request: &HeaderMap) -> Result<()> {
     let is_other = |of: &HeaderValue| node.placement().is_none_or(|placement| *of != *placement.map.cluster);
-    let what = if node.is_detached() && (kind == Kind::Peer || request.contains_key(FORWARDED_BY)) {
+    let what = if node.topology().is_detached() && (kind == Kind::Peer || request.contains_key(FORWARDED_BY))
+    {
         "the server at this address is a detached copy, which serves no other node and no backup: see its /health"
     } else if request.get(CLUSTER).is_some_and(is_other) {
         "the request was forwarded by another cluster than that of this node, and nothing was done"
@@ -222,7 +223,7 @@ impl Service {
             .send_until(
                 hop,
                 request,
-                self.node.until_replaced_in_set(&hop.to, kind == Kind::Read),
+                self.node.topology().until_replaced_in_set(&hop.to, kind == Kind::Read),
                 kind != Kind::Arrange,
             )
             .await;
@@ -256,7 +257,7 @@ impl Service {
                 .or_else(|| reply.headers().get(name::header::SEQ).cloned());
             let own_set = node.placement().map(|placement| placement.own);
             if let Some(lsn) = lsn.and_then(|lsn| own_lsn(lsn.to_str().ok()?, own_set)) {
-                node.wait_for_forwarded(lsn).await;
+                node.log().wait_for_forwarded(lsn).await;
             }
         }
         Ok(reply)

@@ -70,9 +70,10 @@ impl Service {
         {
             Box::pin(node.wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
         }
-        if matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && node.awaits_first_contact() {
-            Box::pin(node.await_first_contact()).await;
-            node.refuse_if_removed()?;
+        if matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && node.access().awaits_first_contact()
+        {
+            Box::pin(node.access().await_first_contact()).await;
+            node.log().refuse_if_removed()?;
         }
         Admission::check(admission)?;
         let consistency = ConsistencyBarrier::begin(self.members.as_deref(), cx)?;
@@ -85,7 +86,7 @@ impl Service {
             let pending = pending.await?;
             match pending.barrier {
                 Some(barrier) if pending.effect == Effect::Wrote && self.needs_no_quorum(cx) => {
-                    Box::pin(node.wait_for_own_disk(barrier)).await?
+                    Box::pin(node.log().wait_for_own_disk(barrier)).await?
                 }
                 Some(barrier) => GroupCommit::wait_on_this_thread(node, barrier).await?,
                 None => {}

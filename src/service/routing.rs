@@ -73,7 +73,8 @@ impl Service {
     /// Whether a request that is about to run is retried if it fails with `Moving`. A fenced set refuses with the same code, and
     /// its move cannot end.
     pub(crate) fn may_retry(&self) -> bool {
-        self.node.placement().is_some_and(|placement| placement.is_changing()) && !self.node.is_fenced()
+        self.node.placement().is_some_and(|placement| placement.is_changing())
+            && !self.node.topology().is_fenced()
     }
 
     /// Delays a write with a value of this length while the move of its slot cannot keep up. It is routed afterwards, because the
@@ -82,7 +83,7 @@ impl Service {
     /// # Errors
     /// `Overloaded`.
     pub(crate) async fn wait_for_turn(&self, key: &[u8], value_len: usize) -> Result<()> {
-        let throttle = self.node.throttle();
+        let throttle = self.node.topology().throttle();
         if !throttle.is_on() || !throttle.covers(slot_of(key)) {
             return Ok(());
         }
@@ -94,12 +95,12 @@ impl Service {
 
     /// Whether this member must catch up with its primary before it answers.
     pub(crate) fn must_catch_up(&self, cx: Context) -> bool {
-        cx.kind == Kind::Read && cx.consistency.is_none() && self.node.must_catch_up()
+        cx.kind == Kind::Read && cx.consistency.is_none() && self.node.log().must_catch_up()
     }
 
     /// Whether this is a read that, if it runs here at once, may miss an acknowledged write.
     pub(crate) fn may_be_stale(&self, cx: Context) -> bool {
-        cx.kind == Kind::Read && cx.allows_stale() && self.node.may_be_stale()
+        cx.kind == Kind::Read && cx.allows_stale() && self.node.log().may_be_stale()
     }
 
     /// As [`route`](Self::route), but a read without a level that stays here first catches up with the primary.
@@ -116,7 +117,7 @@ impl Service {
                 (Some(hop), _) => return Ok(Route::Forward(hop)),
                 (None, Some(is_current)) => return Ok(Route::Here { is_stale: !is_current }),
                 (None, None) if self.must_catch_up(cx) => {
-                    is_current = Some(Box::pin(self.node.catch_up()).await)
+                    is_current = Some(Box::pin(self.node.log().catch_up()).await)
                 }
                 (None, None) => return Ok(Route::Here { is_stale: self.may_be_stale(cx) }),
             }
@@ -135,7 +136,7 @@ impl Service {
     ) -> Result<Option<Hop>> {
         let key = || if let Target::Key(_, key) = target { Some(key.clone()) } else { None };
         if self.is_sharded(cx) {
-            self.node.refuse_if_removed()?;
+            self.node.log().refuse_if_removed()?;
             let found = timeout(cx.timeout, self.other_set(cx, target)).await;
             if let Some((nodes, hot)) = found.map_err(|_| cx.kind.timed_out(SET_IS_SILENT))?? {
                 let hop = timeout(cx.timeout, self.hop_to_set(&nodes, headers)).await;
@@ -168,7 +169,7 @@ impl Service {
     async fn hop_to_primary(&self, cx: Context, headers: &HeaderMap) -> Result<Option<Hop>> {
         let (node, begun) = (&self.node, Instant::now());
         loop {
-            node.refuse_if_removed().map_err(|_| node.no_primary())?;
+            node.log().refuse_if_removed().map_err(|_| node.topology().no_primary())?;
             node.wait_for_election().await;
             if !self.needs_primary(cx) {
                 return Ok(None);
@@ -223,7 +224,7 @@ impl Service {
         let node = &self.node;
         let placement = match target {
             Target::Key(_, key) => node.wait_for_owner(slot_of(key)).await?,
-            Target::Watched(_) => node.refuse_fenced().map(|()| node.placement())?,
+            Target::Watched(_) => node.topology().refuse_fenced().map(|()| node.placement())?,
             _ => node.placement(),
         };
         let Some(placement) = placement else { return Ok(None) };
@@ -235,7 +236,7 @@ impl Service {
             },
             Target::Set(number) | Target::Watched(Some(number)) => *number,
             // A detached copy knows no set but its own.
-            Target::First if !node.is_detached() => FIRST,
+            Target::First if !node.topology().is_detached() => FIRST,
             Target::Watched(None) if sets.len() > 1 => {
                 return Err(Error::invalid(format!(
                     "each of the {} replica sets of this cluster reports its own changes: watch each one with &set=NUMBER",
@@ -258,13 +259,14 @@ impl Service {
         // A remote node writes through the member that it reads from, which replies when it has the write.
         let is_remote = node.replication().read_index.is_remote();
         if is_remote && cx.kind == Kind::Write {
-            node.put_nearest_first(number, &mut nodes);
+            node.topology().put_nearest_first(number, &mut nodes);
         }
         if let (Target::Key(database, key), Kind::Read) = (target, cx.kind) {
-            let (hot_keys, now) = (&node.traffic().hot_keys, node.monotonic());
+            let (hot_keys, now) = (&node.traffic().hot_keys, node.storage().monotonic());
             hot_keys.add(*database, key, now);
             // Any node of the set can answer. Reads of a hot key are spread over the nearest ones.
-            let near = if cx.allows_stale() { node.put_nearest_first(number, &mut nodes) } else { 0 };
+            let near =
+                if cx.allows_stale() { node.topology().put_nearest_first(number, &mut nodes) } else { 0 };
             let is_hot = near > 0 && hot_keys.is_hot(*database, key, now);
             hot = (is_hot && cx.consistency == Some(Consistency::One)).then(|| Source {
                 key: key.clone(),

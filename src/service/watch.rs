@@ -82,7 +82,7 @@ impl Service {
         let next = |mut feed: Feed| async {
             let events = feed.next().await?;
             // After the read, because these events may be newer than a revocation.
-            feed.node.check_log_reader(feed.pass.as_ref()).await?;
+            feed.node.access().check_log_reader(feed.pass.as_ref()).await?;
             feed.sent_at = Some(Instant::now());
             Ok(Some((events, feed)))
         };
@@ -172,7 +172,7 @@ impl Feed {
             ));
         }
         // Otherwise the client could not tell a node that hears of no change from a quiet cache.
-        if let Some(why) = &node.set_view().unready {
+        if let Some(why) = &node.log().set_view().unready {
             return Err(Error::new(Code::Behind, format!("{why}; continue on another node, or later")));
         }
         let sets = node.placement().map_or(0, |placement| placement.map.sets.len());
@@ -180,7 +180,7 @@ impl Feed {
             let what = "another replica set has joined, and reports its changes itself: watch each set with &set=NUMBER";
             return Err(Error::new(Code::Misdirected, what));
         }
-        self.pass.iter().try_for_each(|pass| node.check_pass(pass))
+        self.pass.iter().try_for_each(|pass| node.access().check_pass(pass))
     }
 }
 

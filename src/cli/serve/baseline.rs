@@ -44,7 +44,10 @@ impl Stamp {
 impl Baseline {
     /// `None` if it cannot be read.
     pub fn stored(node: &Node) -> Option<Baseline> {
-        node.read_note(NOTE).ok()?.map_or(Some(Baseline::default()), |text| serde_json::from_str(&text).ok())
+        node.storage()
+            .read_note(NOTE)
+            .ok()?
+            .map_or(Some(Baseline::default()), |text| serde_json::from_str(&text).ok())
     }
 
     /// The stored baseline, if no client has written since. `was_clearing`: a load has begun since, which flushes the data first.
@@ -63,9 +66,9 @@ impl Baseline {
             let position = node.engine().position().wait().map_err(io::Error::other)?;
             let baseline =
                 Baseline { position: Some(position.to_string()), functions: digests(node)?, files };
-            node.write_note(NOTE, &serde_json::to_string(&baseline)?)
+            node.storage().write_note(NOTE, &serde_json::to_string(&baseline)?)
         };
-        if !node.is_memory_only()
+        if !node.storage().is_memory_only()
             && let Err(error) = store()
         {
             tracing::warn!("cannot write the file exports/{NOTE}: {error}");
@@ -74,6 +77,6 @@ impl Baseline {
 }
 
 fn digests(node: &Node) -> io::Result<Vec<String>> {
-    let functions = node.functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
+    let functions = node.config().functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
     Ok(functions.libraries.iter().map(|library| hex_hash(library.code.as_bytes())).collect())
 }

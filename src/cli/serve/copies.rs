@@ -162,7 +162,7 @@ impl Startup<'_> {
         let mut origin = Origin::Original;
         if is_copy && node.placement().is_some() {
             tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
-            node.distrust_map();
+            node.topology().distrust_map();
             origin = Origin::Attached;
         }
         // A full disk must not prevent a restart.
@@ -175,7 +175,7 @@ impl Startup<'_> {
     fn detach(&self, node: Node, why: &str) -> Result<Opened> {
         Origin::Detached(why.to_owned()).save(&*self.vfs, node.data_dir(), None)?;
         if why == SUPERSEDED {
-            node.note_superseded();
+            node.topology().note_superseded();
         }
         // Not `--advertise`: it may have been copied too.
         let address = |listener: &TcpListener| {
@@ -183,7 +183,7 @@ impl Startup<'_> {
         };
         let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         let http = address(self.http).and_then(|at| format!("{scheme}://{}", at.authority()).parse().ok());
-        node.detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }));
+        node.topology().detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }));
         Ok((node, None))
     }
 

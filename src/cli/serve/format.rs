@@ -26,7 +26,7 @@ pub(super) fn begin(
     let version = match seat {
         None if !joins
             && node.role() == Role::Primary
-            && (node.recovery().created || node.is_memory_only()) =>
+            && (node.recovery().created || node.storage().is_memory_only()) =>
         {
             wanted
         }

@@ -43,7 +43,7 @@ pub(super) fn settle(
 }
 
 pub(super) fn pass_mandate<'c>(node: &Node, command: &'c mut Command) -> &'c mut Command {
-    match node.mandate() {
+    match node.topology().mandate() {
         Some(id) => command.env(ENV_MANDATE, id.to_string()),
         None => command.env_remove(ENV_MANDATE),
     }

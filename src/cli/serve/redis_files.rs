@@ -53,25 +53,25 @@ pub(super) fn load(
     runtime: &Runtime,
 ) -> Result<()> {
     let load = Load { node, settings, more, runtime };
-    if node.is_memory_only() {
+    if node.storage().is_memory_only() {
         let files = settings.find()?;
         return if files.is_empty() { Ok(()) } else { load.run(&files) };
     }
     load.claim_directory()?;
-    let state = node.read_note(NOTE).map_err(unusable_note)?;
+    let state = node.storage().read_note(NOTE).map_err(unusable_note)?;
     let (has_begun, is_done) = (state.as_deref() == Some(LOADING), state.as_deref() == Some(DONE));
-    if has_begun && node.is_importing() {
+    if has_begun && node.import_mode().is_importing() {
         return load.run(&settings.find()?);
     }
     if !load.is_alone()
         && !is_done
-        && !node.is_importing()
-        && node.has_no_keys()
+        && !node.import_mode().is_importing()
+        && node.import_mode().has_no_keys()
         && !settings.find()?.is_empty()
     {
         return Err(Error::invalid(ONLY_ALONE));
     }
-    let may_load = load.is_alone() && node.placement().is_none() && !node.is_importing();
+    let may_load = load.is_alone() && node.placement().is_none() && !node.import_mode().is_importing();
     let proof = may_load.then(|| Baseline::proven(node, has_begun)).flatten();
     match proof {
         Some(Baseline { files: loaded, .. }) => {
@@ -111,7 +111,7 @@ impl Load<'_> {
     fn claim_directory(&self) -> Result<()> {
         let (name, dir) =
             (self.settings.dump.file_name().unwrap_or_default().to_string_lossy(), self.node.data_dir());
-        match self.node.read_note(OWNER).map_err(unusable_note)? {
+        match self.node.storage().read_note(OWNER).map_err(unusable_note)? {
             Some(owner) if owner == name => Ok(()),
             Some(owner) => Err(Error::invalid(format!(
                 "{} has the data of the instance with dbfilename {owner:?}: give each instance a dir of its own, or delete {} if \
@@ -121,7 +121,7 @@ impl Load<'_> {
             ))),
             None => {
                 // A server must start on a full disk too.
-                self.node.write_note(OWNER, &name).ok();
+                self.node.storage().write_note(OWNER, &name).ok();
                 Ok(())
             }
         }
@@ -147,10 +147,10 @@ impl Load<'_> {
     }
 
     fn note(&self, text: &str) -> Result<()> {
-        if self.node.is_memory_only() {
+        if self.node.storage().is_memory_only() {
             Ok(())
         } else {
-            self.node.write_note(NOTE, text).map_err(unusable_note)
+            self.node.storage().write_note(NOTE, text).map_err(unusable_note)
         }
     }
 
@@ -194,7 +194,7 @@ impl Load<'_> {
         // Otherwise a missing increment would show only after the whole base was loaded.
         let stamps = stamps(files)?;
         self.refuse_outdated(files, &stamps)?;
-        let replaces = !node.is_importing() && !node.has_no_keys();
+        let replaces = !node.import_mode().is_importing() && !node.import_mode().has_no_keys();
         if replaces {
             self.rehearse(files)?;
         }
@@ -220,7 +220,7 @@ impl Load<'_> {
         // After a crash from here on, this lets the next startup repeat the load.
         Baseline::store(node, stamps.clone());
         // No cut-over belongs to it.
-        runtime.block_on(node.end_import(&target.id, ImportState::Aborted))?;
+        runtime.block_on(node.import_mode().end_import(&target.id, ImportState::Aborted))?;
         if let Some(limit) = limit {
             self.apply_limit(limit)?;
             Baseline::store(node, stamps);
@@ -229,9 +229,11 @@ impl Load<'_> {
     }
 
     fn begin(&self, node: &Arc<Node>) -> Result<Target<'_>> {
-        self.runtime.block_on(node.begin_import())?;
-        let (loader, id) =
-            (Loader::new(node.clone(), self.more.resp.clone()), node.import().expect("it has begun").id);
+        self.runtime.block_on(node.import_mode().begin_import())?;
+        let (loader, id) = (
+            Loader::new(node.clone(), self.more.resp.clone()),
+            node.import_mode().import().expect("it has begun").id,
+        );
         Ok(Target { loader, runtime: self.runtime, id })
     }
 
@@ -309,7 +311,7 @@ impl Load<'_> {
             tracing::warn!(evicted, needed_bytes, "the data was larger than maxmemory, so keys were evicted");
         }
         // A restart would replay the load under the limit, and evict keys that are here now.
-        while !self.node.is_memory_only()
+        while !self.node.storage().is_memory_only()
             && let Err(error) = engine.checkpoint()
         {
             if error.kind() != ErrorKind::Busy {

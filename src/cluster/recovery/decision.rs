@@ -62,11 +62,11 @@ pub(crate) async fn settle(
     mandate: Option<u64>,
     waiting: impl Fn(String),
 ) -> Result<()> {
-    node.load_proposal()?;
+    node.topology().load_proposal()?;
     let is_due = |stored: &Arc<Proposal>| {
-        stored.plan.former_ids.contains(&start.hello.id) && !node.has_outgrown(stored)
+        stored.plan.former_ids.contains(&start.hello.id) && !node.topology().has_outgrown(stored)
     };
-    if let Some(proposal) = node.proposal().filter(is_due) {
+    if let Some(proposal) = node.topology().proposal().filter(is_due) {
         let plan = &proposal.plan;
         match decide(node, nodes, &proposal, mandate, &waiting).await {
             Ok(founded_at) => {
@@ -82,14 +82,17 @@ pub(crate) async fn settle(
         }
     }
     // A founder that has crashed just after its check has no authority any more, and waits for the next recovery.
-    node.load_recovery_plan()?;
-    if start.founds.is_some() && node.pending_recovery(start.hello.id).is_some() && !has_formed(node)? {
+    node.topology().load_recovery_plan()?;
+    if start.founds.is_some()
+        && node.topology().pending_recovery(start.hello.id).is_some()
+        && !has_formed(node)?
+    {
         start.founds = None;
     }
     let is_founded = |stored: &Arc<Proposal>| {
         stored.is_accepted && stored.plan.is_founder() && stored.plan.id == start.hello.id
     };
-    if let Some(proposal) = node.proposal().filter(is_founded)
+    if let Some(proposal) = node.topology().proposal().filter(is_founded)
         && has_formed(node)?
     {
         waiting(CHECKING.to_owned());
@@ -220,23 +223,25 @@ fn has_accepted(member: &Survivor, plan: &RecoveryPlan) -> bool {
 
 /// Follows the recovery that the startup of the member with this id has found, until it is complete or undone.
 pub(crate) async fn watch(node: Arc<Node>, nodes: impl Nodes, id: u64) {
-    let Some(proposal) = node.proposal() else { return };
+    let Some(proposal) = node.topology().proposal() else { return };
     let plan = &proposal.plan;
     if proposal.is_accepted && plan.id == id {
         return await_completion(node, plan).await;
     }
-    let is_open =
-        || node.proposal().is_some_and(|stored| stored.plan.id == plan.id) && !node.has_outgrown(&proposal);
+    let is_open = || {
+        node.topology().proposal().is_some_and(|stored| stored.plan.id == plan.id)
+            && !node.topology().has_outgrown(&proposal)
+    };
     if plan.is_founder() || !plan.former_ids.contains(&id) {
         return;
     }
     let name = &plan.set.members[&plan.id].name;
     let progress =
-        node.operations.begin(Kind::Recovery, format!("recovering {name} in zone {}", plan.zone()));
+        node.monitor().operations.begin(Kind::Recovery, format!("recovering {name} in zone {}", plan.zone()));
     progress.block("the founder of its new set has not begun", Some(recover_again(plan.zone())));
     while is_open() {
         match outcome(&nodes, plan, &plan.nodes).await {
-            Outcome::Founded(_) if is_open() => return node.request_restart(),
+            Outcome::Founded(_) if is_open() => return node.topology().request_restart(),
             Outcome::Undone => return,
             _ => sleep(WATCH_POLL).await,
         }
@@ -247,14 +252,14 @@ pub(crate) async fn watch(node: Arc<Node>, nodes: impl Nodes, id: u64) {
 async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
     let description = format!("recovering zone {}", plan.zone());
     // Until then the member reports for itself.
-    while node.pending_recovery(plan.id).is_some() {
+    while node.topology().pending_recovery(plan.id).is_some() {
         sleep(STARTUP_POLL).await;
     }
-    let progress = plan.is_decider().then(|| node.operations.begin(Kind::Recovery, description));
+    let progress = plan.is_decider().then(|| node.monitor().operations.begin(Kind::Recovery, description));
     let late = || {
         let is_listed =
             |set: u16| node.placement().is_none_or(|placement| !placement.map.nodes(set).is_empty());
-        let mut sets = node.zones_of_sets().into_iter();
+        let mut sets = node.monitor().zones_of_sets().into_iter();
         sets.find(|(set, zones)| zones.policy.revision < plan.policy.revision && is_listed(*set))
     };
     while let Some((set, _)) = late() {
@@ -266,11 +271,11 @@ async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
     }
     drop(progress);
     // While the proposal is stored, each startup of a founder looks for the old set.
-    let voters = || node.set_state().zones.members.iter().filter(|member| member.votes).count();
+    let voters = || node.monitor().set_state().zones.members.iter().filter(|member| member.votes).count();
     while plan.is_founder() && plan.set.members.len() > 1 && voters() < 2 {
         sleep(STARTUP_POLL).await;
     }
-    if let Err(error) = run_blocking(move || node.remove_accepted_proposal()).await {
+    if let Err(error) = run_blocking(move || node.topology().remove_accepted_proposal()).await {
         tracing::debug!("the proposal of a complete recovery stays: {error}");
     }
 }

@@ -42,7 +42,8 @@ async fn end_after(fault: Fault) -> Result<(), Failure> {
     until(SETTLE_MAX, "the fault", || world.state().fault.is_none()).await?;
     sleep(UNDO_AFTER + Duration::from_secs(1)).await;
     assert!(world.is_clean(), "{fault:?}");
-    let stalled = || first.node.own_operations().into_iter().find(|it| it.stalled && it.remedy.is_some());
+    let stalled =
+        || first.node.monitor().own_operations().into_iter().find(|it| it.stalled && it.remedy.is_some());
     until(SETTLE_MAX, "a remedy", || stalled().is_some()).await?;
     assert_eq!(stalled().unwrap().kind, operations::Kind::Shrink);
     let lost = first.node.placement().unwrap().map.sets[&(fault.party as u16 + 1)].slots.clone();
@@ -102,12 +103,14 @@ async fn a_move_that_is_undone_deletes_no_key_of_the_slots_of_a_set_that_was_for
     world.state().piece_delay = Duration::from_secs(2);
     first.decide(|it| it.map.weigh(3, 0).unwrap()).await.unwrap();
     let copies = |it: &operations::Operation| it.kind == operations::Kind::SlotMove && it.bytes_done > 0;
-    until(SETTLE_MAX, "the copy", || first.node.own_operations().iter().any(copies)).await.unwrap();
+    until(SETTLE_MAX, "the copy", || first.node.monitor().own_operations().iter().any(copies)).await.unwrap();
     first.forget(2).await.unwrap();
     let key = keys().find(|key| lost.has(slot_of(key.as_bytes()))).unwrap();
     assert!(put(&first.node, &key, vec![]).await);
     drop(world.state().machines[2].running.take());
-    until(SETTLE_MAX, "the undo", || !first.node.own_operations().iter().any(copies)).await.unwrap();
+    until(SETTLE_MAX, "the undo", || !first.node.monitor().own_operations().iter().any(copies))
+        .await
+        .unwrap();
     assert!(first.node.get(key.as_bytes()).await.unwrap().is_some());
 }
 
@@ -129,8 +132,8 @@ async fn a_busy_slot_moves_over_a_slow_link_and_no_write_waits_for_a_second() {
         let mut longest = Duration::ZERO;
         loop {
             let begun = Instant::now();
-            if old.node.throttle().covers(slot_of(key.as_bytes())) {
-                old.node.throttle().pass(LEN).await;
+            if old.node.topology().throttle().covers(slot_of(key.as_bytes())) {
+                old.node.topology().throttle().pass(LEN).await;
             }
             old.node.wait_for_owner(slot_of(key.as_bytes())).await.unwrap();
             longest = longest.max(begun.elapsed());

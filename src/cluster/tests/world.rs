@@ -135,14 +135,14 @@ impl World {
             let served =
                 || node.engine().scan(Cursor::START, Key::from(b""), 1 << 16).wait().unwrap().entries.len();
             cluster.export.lock().is_none()
-                && !node.throttle().is_on()
+                && !node.topology().throttle().is_on()
                 && node.placement().is_none_or(|placement| placement.frozen.is_empty())
                 && served() as u64 == node.stats().items
         })
     }
 
     pub fn is_at_rest(&self) -> bool {
-        self.clusters().all(|cluster| cluster.node.own_operations().is_empty()) && self.is_clean()
+        self.clusters().all(|cluster| cluster.node.monitor().own_operations().is_empty()) && self.is_clean()
     }
 
     pub fn state(&self) -> MutexGuard<'_, Shape> {

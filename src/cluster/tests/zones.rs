@@ -61,9 +61,10 @@ async fn lose_the_link_of(set: usize) {
     // The old set is not the first, so it has to be told.
     let [new, old] = [0, 1].map(|at| world.running(at).unwrap().0);
     let link = Arc::new(Link { old: old.node.clone(), has_failed: false.into(), is_repaired: false.into() });
-    [&new, &old][set].node.share_zones(Arc::<Link>::downgrade(&link));
-    new.node.upgrade_format_to(FORMAT_ZONES).await.unwrap();
+    [&new, &old][set].node.topology().share_zones(Arc::<Link>::downgrade(&link));
+    new.node.config().upgrade_format_to(FORMAT_ZONES).await.unwrap();
     new.node
+        .topology()
         .store_zone_policy(ZonePolicy { voting: ["east".to_owned()].into(), ..ZonePolicy::default() })
         .await
         .unwrap();

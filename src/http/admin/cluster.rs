@@ -56,7 +56,7 @@ pub(crate) fn describe(placement: &Placement, cluster: Option<&Cluster>) -> Valu
 
 /// The advice of the autoscaler.
 pub(super) fn describe_size(node: &Node) -> Option<Value> {
-    let (wanted, sizing) = (node.wanted_nodes()?, node.cluster_sizing()?);
+    let (wanted, sizing) = (node.topology().wanted_nodes()?, node.topology().cluster_sizing()?);
     let advice = sizing.advice?;
     Some(
         json!({ "automatic": sizing.is_automatic, "wanted_nodes": wanted, "advised_sets": advice.sets, "reason": advice.reason }),
@@ -65,11 +65,11 @@ pub(super) fn describe_size(node: &Node) -> Option<Value> {
 
 /// Adds the zones to the reply of `/cluster/status`.
 pub(super) fn describe_zones(node: &Node, status: &mut Value) {
-    let sets = node.zones_of_sets();
+    let sets = node.monitor().zones_of_sets();
     if sets.values().all(|set| set.members.is_empty()) {
         return;
     }
-    let policy = &node.stored_zones().policy;
+    let policy = &node.topology().stored_zones().policy;
     let pending = |(number, set): (&u16, &ZoneState)| {
         let what = match set.policy.revision < policy.revision {
             true => "it does not answer, or does not have the setting yet".to_owned(),
@@ -118,9 +118,9 @@ pub(crate) async fn upgrade(State(app): Shared, request: Request) -> Result<Resp
     })?;
     match &app.cluster {
         Some(cluster) => cluster.upgrade_format(version).await?,
-        None => app.node.upgrade_format_to(version).await?,
+        None => app.node.config().upgrade_format_to(version).await?,
     }
-    Ok(json_reply(json!({ "format_version": app.node.format_version() })))
+    Ok(json_reply(json!({ "format_version": app.node.config().format_version() })))
 }
 
 fn set_of(app: &App, request: &Request) -> Result<(Arc<Cluster>, u16)> {

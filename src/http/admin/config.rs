@@ -43,7 +43,7 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
     let (parts, body) = request.into_parts();
     let received = app.bodies.read(&parts, body, BODY_MAX, app.settings.body_deadline).await?;
     let (change, scope) = parse(&received.bytes)?;
-    app.node.change_with(change, scope, None, (&by.grant().name, Some(by.caller()))).await?;
+    app.node.live().change_with(change, scope, None, (&by.grant().name, Some(by.caller()))).await?;
     Ok(json_reply(config(&app)))
 }
 
@@ -53,7 +53,7 @@ fn config(app: &App) -> Value {
     json!({
         "eviction": policy_name(app.node.eviction()),
         "eviction_at_start": policy_name(settings.eviction),
-        "eviction_scope": app.node.policy().scope_name(),
+        "eviction_scope": app.node.storage().policy().scope_name(),
         "max_bytes": app.node.stats().max_bytes,
         "max_items": settings.max_items,
         "max_key_bytes": settings.max_key_bytes,

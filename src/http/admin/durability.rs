@@ -15,7 +15,7 @@ use crate::http::{
 /// survives a power failure. LSNs are strings, because a double may not hold them.
 pub(crate) async fn durability(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    let (stats, restart) = (app.node.reported_stats(), app.node.restart());
+    let (stats, restart) = (app.node.storage().reported_stats(), app.node.restart());
     Ok(json_reply(json!({
         "fsync": app.node.settings().fsync,
         "applied_seq": stats.appended.to_string(),
@@ -24,7 +24,7 @@ pub(crate) async fn durability(State(app): Shared, request: Request) -> Result<R
         "unsynced_bytes": stats.unsynced_bytes,
         "last_snapshot_seq": stats.last_checkpoint.map(|lsn| lsn.to_string()),
         "last_snapshot_at": stats.last_checkpoint_at.map(|at| at.0),
-        "last_backup_at": app.node.last_backup().map(|at| at.0),
+        "last_backup_at": app.node.monitor().last_backup().map(|at| at.0),
         "replay_estimate": {
             "bytes": restart.bytes(),
             "ms": restart.took.as_millis() as u64,

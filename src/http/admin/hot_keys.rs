@@ -21,7 +21,7 @@ const LISTED_MAX: usize = 50;
 
 pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    app.node.refuse_if_removed()?;
+    app.node.log().refuse_if_removed()?;
     let (keys, sample) = app.node.hot_keys();
     let may_see = |key: &&crate::node::traffic::HotKey| {
         check_key(request.extensions(), key.namespace, &key.key).is_ok()

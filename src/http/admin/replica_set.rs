@@ -29,7 +29,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     Query::parse(request.uri().query(), &[])?;
     // The Rust client needs only the map.
     if !expects_refusal(&request) {
-        app.node.until_surveyed().await;
+        app.node.topology().until_surveyed().await;
     }
     let mut status = match (&app.members, app.node.placement()) {
         (Some(members), _) => members.own().status().await,
@@ -37,14 +37,14 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         (None, None) if expects_refusal(&request) => app.members().map(|_| Value::Null)?,
         (None, None) => alone(&app, &request),
     };
-    (status["self"], status["replica_set"]) = (app.node.name().into(), app.members.is_some().into());
-    status["verdict"] = json!(app.node.verdict());
-    status["operations"] = json!(app.node.all_operations());
-    status["format_version"] = app.node.format_version().into();
+    (status["self"], status["replica_set"]) = (app.node.log().name().into(), app.members.is_some().into());
+    status["verdict"] = json!(app.node.monitor().verdict());
+    status["operations"] = json!(app.node.monitor().all_operations());
+    status["format_version"] = app.node.config().format_version().into();
     if let Some(placement) = app.node.placement() {
         let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));
         status["cluster"] = cluster::describe(&placement, app.cluster.as_deref());
-        status["cluster"]["problem"] = app.node.shortage().into();
+        status["cluster"]["problem"] = app.node.topology().shortage().into();
     }
     cluster::describe_zones(&app.node, &mut status);
     status["autoscale"] = cluster::describe_size(&app.node).into();
@@ -69,12 +69,13 @@ fn alone(app: &App, request: &Request) -> Value {
     let problem =
         checks.filter(|(name, status, _)| ["log", "disk", "primary"].contains(name) && *status != Status::Ok);
     let problem = problem.map(|(name, _, text)| format!("{name}: {text}")).next();
-    let primary = node.upstream().map_or_else(|| node.name(), |upstream| upstream.takes_writes().to_string());
+    let primary =
+        node.upstream().map_or_else(|| node.log().name(), |upstream| upstream.takes_writes().to_string());
     let state = if role == Role::Primary { "ready" } else { "following" };
     json!({
         "primary": primary,
         "term": node.stats().term,
-        "nodes": [{ "id": node.name(), "url": own.map(|own| own.to_string()), "role": role_name(role), "state": state, "zone": node.zone() }],
+        "nodes": [{ "id": node.log().name(), "url": own.map(|own| own.to_string()), "role": role_name(role), "state": state, "zone": node.topology().zone() }],
         "writable": problem.is_none(),
         "problem": problem,
     })
@@ -88,7 +89,7 @@ fn asked_at(request: &Request) -> Option<Address> {
 
 /// Names a detached copy as the client has named it. Behind a published port, its own address may be that of a live node.
 fn as_reached(app: &App, request: &Request, mut placement: Placement) -> Placement {
-    if app.node.is_detached()
+    if app.node.topology().is_detached()
         && let Some(asked) = asked_at(request)
     {
         for node in placement.map.sets.values_mut().flat_map(|set| &mut set.nodes) {

@@ -58,14 +58,14 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
     let prefix = grant.map(|grant| String::from_utf8_lossy(&grant.prefix));
     groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();
     groups.insert("memory".to_owned(), memory(&app));
-    let prediction = match app.node.predicted_hit_ratios() {
+    let prediction = match app.node.topology().predicted_hit_ratios() {
         Ok(curve) => {
             json!({ "curve": Value::from_iter(curve.map(|(factor, ratio)| json!({ "memory_factor": factor, "hit_ratio": ratio }))) })
         }
         Err(why) => json!({ "curve": [], "problem": why }),
     };
     groups.insert("prediction".to_owned(), prediction);
-    if let Some(figures) = app.node.tier_figures() {
+    if let Some(figures) = app.node.storage().tier_figures() {
         groups.insert("tier".to_owned(), figures.into_iter().collect());
     }
     groups.insert("replication".to_owned(), replication::report(&app.node));
@@ -87,7 +87,7 @@ fn memory(app: &App) -> Value {
     let stats = app.node.stats();
     let known = AccountedMemory {
         // As charged: keys, values, slots, table, timers, and the data of the eviction policy.
-        entries: app.node.resident_bytes(&stats),
+        entries: app.node.storage().resident_bytes(&stats),
         tombstones: stats.tombstone_bytes,
         log_buffers: stats.log_buffer_bytes,
         large_requests: app.bodies.0.held_bytes(),

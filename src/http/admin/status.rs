@@ -55,8 +55,8 @@ pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Respo
         .collect();
     let mut response = json_reply(json!({
         "status": status_name(health.status),
-        "verdict": app.node.verdict_with(&health),
-        "node_id": app.node.name(),
+        "verdict": app.node.monitor().verdict_with(&health),
+        "node_id": app.node.log().name(),
         "role": role_name(app.node.role()),
         "uptime_seconds": app.node.uptime().as_secs(),
         "version": name::VERSION,
@@ -75,7 +75,7 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
 
 /// LSNs are strings, as everywhere in JSON, because a double may not hold them.
 pub(crate) fn stats_json(app: &App) -> Value {
-    let (stats, settings) = (app.node.reported_stats(), app.node.settings());
+    let (stats, settings) = (app.node.storage().reported_stats(), app.node.settings());
     let reads = stats.hits + stats.misses;
     let (acks, nodes) = app.node.replication().acks();
     let hit_ratio = if reads == 0 { 0.0 } else { stats.hits as f64 / reads as f64 };

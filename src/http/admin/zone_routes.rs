@@ -29,7 +29,7 @@ pub(crate) async fn set(State(app): Shared, request: Request) -> Result<Response
 
 pub(crate) async fn switch(State(app): Shared, request: Request) -> Result<Response> {
     let zone = zone_of(&Query::parse(request.uri().query(), &["zone"])?)?;
-    store(&app, app.node.stored_zones().policy.switched_to(&zone)).await
+    store(&app, app.node.topology().stored_zones().policy.switched_to(&zone)).await
 }
 
 pub(crate) async fn recover(State(app): Shared, request: Request) -> Result<Response> {
@@ -53,7 +53,7 @@ fn zone_of(query: &Query) -> Result<String> {
 }
 
 fn cluster_of(app: &App) -> Result<Arc<Cluster>> {
-    app.node.refuse_detached("it has no part in the zones")?;
+    app.node.topology().refuse_detached("it has no part in the zones")?;
     let cluster = app.cluster.clone().filter(|_| app.members.is_some() || app.node.placement().is_some());
     Ok(cluster.ok_or_else(|| {
         Error::new(Code::NoMember, "zones need a replica set: start the nodes with --peers")

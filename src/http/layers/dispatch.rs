@@ -257,7 +257,7 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
             return watch::set_of(&query).map(Target::Watched);
         }
         Subject::Listing => {
-            app.node.refuse_fenced()?;
+            app.node.topology().refuse_fenced()?;
             let query = Query::parse(query, &listing::PARAMETERS)?;
             check_key(request.extensions(), query.database()?, &listing::prefix_of(&query)?)?;
             if let Some(key) = query.bytes("key") {
@@ -268,7 +268,9 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
         }
         Subject::Cluster if is_in_cluster => {
             // A change would raise the epoch, and win over the live map if the copy is attached later.
-            app.node.refuse_detached("the API keys and the sets of its cluster cannot change here")?;
+            app.node
+                .topology()
+                .refuse_detached("the API keys and the sets of its cluster cannot change here")?;
             return Ok(Target::First);
         }
         Subject::File if is_in_cluster => {

@@ -52,8 +52,8 @@ const PIECE_LEN: usize = 1 << 20;
 const LEASE_ID_LEN_MAX: usize = 128;
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
-    app.node.refuse_if_removed()?;
-    let distrusts_map = app.node.distrusts_map();
+    app.node.log().refuse_if_removed()?;
+    let distrusts_map = app.node.topology().distrusts_map();
     let (status, more) = match request.uri().query() {
         Some("backup=true") => {
             app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
@@ -77,7 +77,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         format: SourceFormat,
     }
-    let format = SourceFormat { format_version: app.node.format_version() };
+    let format = SourceFormat { format_version: app.node.config().format_version() };
     Ok(json_reply(serde_json::to_value(Fields { status, more, format }).expect("a status is JSON")))
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Respo
         .and_then(|age| age.parse().ok())
         .ok_or_else(|| Error::invalid("age_ms must be a number"))?;
     let node = app.node.clone();
-    run_blocking(move || node.note_backup(Duration::from_millis(age))).await?;
+    run_blocking(move || node.monitor().note_backup(Duration::from_millis(age))).await?;
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
 }
 
@@ -119,7 +119,7 @@ pub(crate) async fn lease(State(app): Shared, request: Request) -> Result<Respon
 }
 
 pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Response> {
-    app.node.refuse_if_removed()?;
+    app.node.log().refuse_if_removed()?;
     let query = Query::parse(request.uri().query(), &["after"])?;
     let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
     let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
@@ -146,7 +146,7 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
 }
 
 pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Response> {
-    app.node.refuse_if_removed()?;
+    app.node.log().refuse_if_removed()?;
     let named = request.uri().path().strip_prefix("/v1/log/snapshot/").and_then(|rest| rest.split_once('/'));
     let named = named.and_then(|(begin, file)| Some((begin.parse().ok()?, file.parse().ok()?)));
     let (begin, file) = named.ok_or_else(|| Error::invalid("a file is named by two numbers"))?;
@@ -192,7 +192,7 @@ pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Respons
 }
 
 pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Response> {
-    app.node.refuse_if_removed()?;
+    app.node.log().refuse_if_removed()?;
     let query = Query::parse(request.uri().query(), &["after", "http", "resp"])?;
     let after = query.text("after")?.unwrap_or("0,0,0").parse().map_err(Error::from_engine)?;
     let host = remote_host(&request);
@@ -244,7 +244,7 @@ fn takes_leases(request: &Request) -> bool {
 
 /// Not `NeedsUpgrade`: a replica takes its status 409 for a fork, and would advise to discard data.
 fn refuse_old(node: &Node, format_max: u16) -> Result<()> {
-    let version = node.format_version();
+    let version = node.config().format_version();
     if version > format_max { Err(Error::invalid(too_new(version)).into()) } else { Ok(()) }
 }
 

@@ -128,7 +128,7 @@ impl Protocol for Serving {
         match &thread.port.0.edge.served {
             Some((node, _)) => tokio::select! {
                 () = GroupCommit::run_on_this_thread(node) => {}
-                () = node.feed_watchdog() => {}
+                () = node.monitor().feed_watchdog() => {}
             },
             None => std::future::pending().await,
         }

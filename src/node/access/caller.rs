@@ -2,11 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{OPERATOR, Pass, login::Claim};
+use super::{Access, OPERATOR, Pass, login::Claim};
 use crate::node::{
-    Node,
+    configuration::users::{DEFAULT_USER, User, Users},
     error::{Code, Error, Result},
-    users::{DEFAULT_USER, User, Users},
 };
 
 /// A [`Pass`], as it travels to another node.
@@ -36,10 +35,10 @@ impl Pass {
     }
 }
 
-impl Node {
+impl Access {
     /// # Errors
     /// `PermissionDenied` unless the users and keys of this node admit the caller.
-    pub(crate) fn check_caller(&self, caller: &Caller) -> Result<()> {
+    pub fn check_caller(&self, caller: &Caller) -> Result<()> {
         self.check_as(caller, self.keys().users.get(&caller.name).map(|user| &**user))
     }
 

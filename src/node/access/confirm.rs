@@ -12,8 +12,8 @@ use std::{
 
 use tokio::{sync::Notify, time::sleep};
 
-use super::Pass;
-use crate::{node::Node, sync::Mutex};
+use super::{Access, Pass};
+use crate::sync::Mutex;
 
 /// The shortest time between two questions, and the pause after a failure.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -31,11 +31,11 @@ pub(super) struct Questions {
     is_due: Notify,
 }
 
-impl Node {
+impl Access {
     /// `None` if this node needs no confirmation. Call it before reading the users.
     pub(super) fn ask_for_revision(&self) -> Option<Answer> {
         (!self.stores_users()).then(|| {
-            let questions = &self.access.questions;
+            let questions = &self.questions;
             let answer = questions.next.lock().clone();
             questions.is_due.notify_one();
             answer
@@ -43,8 +43,8 @@ impl Node {
     }
 
     /// Asks the questions of logins, and repeats them while their connections last. Never returns.
-    pub(crate) async fn confirm_logins(self: Arc<Self>) {
-        let (questions, mut open) = (&self.access.questions, Vec::<Weak<OnceLock<u64>>>::new());
+    pub async fn confirm_logins(self: Arc<Self>) {
+        let (questions, mut open) = (&self.questions, Vec::<Weak<OnceLock<u64>>>::new());
         loop {
             if open.is_empty() {
                 questions.is_due.notified().await;

@@ -9,11 +9,12 @@
 use std::sync::Arc;
 
 use emberkeep_client::peer::nonce;
+use emberkeep_storage::AckBarrier;
 
-use super::{Grant, Right, hash};
+use super::{Access, Grant, Right, hash};
 use crate::{
     node::{
-        AckBarrier, DATABASES, Node,
+        DATABASES,
         configuration::document::{StoredKey, refuse_if_fenced},
         error::{Code, Error, Result},
         text::{decode64, encode64},
@@ -70,30 +71,24 @@ pub(super) fn id_of(secret: &[u8]) -> Option<&str> {
     text.strip_prefix(BEGIN)?.split_once('_').map(|(id, _)| id)
 }
 
-impl Node {
-    /// Records in the data set that clients need keys. Otherwise a replica or a restored backup would serve every client.
-    ///
-    /// # Errors
-    /// The errors of a write.
+impl Access {
+    /// Records in the data set that clients need keys.
     pub fn mark_protected(&self) -> Result<()> {
-        let ((), barrier) = self.change_document(|document| {
+        let ((), barrier) = self.config.change_document(|document| {
             let is_new = !std::mem::replace(&mut document.is_protected, true);
             // A stale map with a raised epoch could win over the current one. The end of the fence raises it.
-            let may_be_stale = document.is_fenced || self.distrusts_map() || self.is_detached();
+            let may_be_stale =
+                document.is_fenced || self.topology.distrusts_map() || self.topology.is_detached();
             if let Some(placement) = document.placement.as_mut().filter(|placement| placement.own == FIRST) {
                 placement.map.epoch += u64::from(is_new && !may_be_stale);
             }
             Ok(())
         })?;
-        self.request(barrier);
+        self.log.request(barrier);
         Ok(())
     }
 
-    /// Creates a key and returns it. It cannot be shown again. The reply must wait for the barrier. `by`: the requester, for
-    /// the log.
-    ///
-    /// # Errors
-    /// `InvalidArgument`, with the rule that is broken; `ReadOnly` on a replica; the errors of a write.
+    /// Creates a key and returns it.
     pub fn add_key(&self, key: NewKey, by: &str) -> Result<(String, AckBarrier)> {
         check(&key)?;
         if self.user(&key.name).is_some() {
@@ -109,7 +104,7 @@ impl Node {
             prefix64: encode64(&key.prefix),
             databases: key.databases.clone(),
             sha256: encode64(&hash(secret.as_bytes())),
-            created_ms: self.now().0,
+            created_ms: self.storage.now().0,
         };
         let barrier = self.change_keys(|keys| {
             if keys.iter().any(|known| known.name == key.name) {
@@ -128,10 +123,7 @@ impl Node {
         Ok((secret, barrier))
     }
 
-    /// Revokes the key with this name or id. The next request with it is refused. The reply must wait for the barrier.
-    ///
-    /// # Errors
-    /// `KeyNotFound`; as [`add_key`](Self::add_key).
+    /// Revokes the key with this name or id.
     pub fn revoke_key(&self, name: &str, by: &str) -> Result<AckBarrier> {
         let barrier = self.change_keys(|keys| {
             let at = keys.iter().position(|key| key.name == name || key.id == name);
@@ -146,11 +138,8 @@ impl Node {
     }
 
     /// All keys, in the order of their creation.
-    ///
-    /// # Errors
-    /// `Unsupported` if a newer release has written them.
     pub fn list_keys(&self) -> Result<Vec<KeyInfo>> {
-        let keys = self.document()?.keys;
+        let keys = self.config.document()?.keys;
         let shown = |key: StoredKey| {
             let (_, grant) = grant(&key)?;
             Some(KeyInfo { id: key.id, grant: (*grant).clone(), created_ms: key.created_ms })
@@ -160,15 +149,15 @@ impl Node {
 
     /// Changes the keys. Refuses a change that would leave no key with the right to change them again.
     fn change_keys(&self, change: impl FnOnce(&mut Vec<StoredKey>) -> Result<()>) -> Result<AckBarrier> {
-        let ((), barrier) = self.change_document(|document| {
-            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
+        let ((), barrier) = self.config.change_document(|document| {
+            refuse_if_fenced(document.is_fenced || self.topology.distrusts_map())?;
             let count = document.keys.len();
             change(&mut document.keys)?;
             if document.keys.len() > count {
                 document.check_room()?;
             }
             let has_admin = document.keys.iter().any(|key| key.role == Right::Admin.name());
-            if !has_admin && self.access.rules().operator.is_none() {
+            if !has_admin && self.rules().operator.is_none() {
                 let what = "no admin key would be left: first create a key with the role admin, or start the server with \
                             --admin-key-file";
                 return Err(Error::invalid(what));

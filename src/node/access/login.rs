@@ -10,11 +10,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Grant, OPERATOR, Pass, Right, Table, confirm::Answer, hash, keys, not_yet_known};
+use super::{Access, Grant, OPERATOR, Pass, Right, Table, confirm::Answer, hash, keys, not_yet_known};
 use crate::node::{
-    Node,
+    configuration::users::{DEFAULT_USER, User, Users, hex_hash},
     error::{Code, Error, Result},
-    users::{DEFAULT_USER, User, Users, hex_hash},
 };
 
 /// The login of a connection as a user.
@@ -60,18 +59,18 @@ impl Login {
     }
 }
 
-impl Node {
+impl Access {
     /// A user as it is in effect beside the API keys.
-    pub(crate) fn user_in(&self, users: &Users, name: &str) -> Option<User> {
+    pub fn user_in(&self, users: &Users, name: &str) -> Option<User> {
         let user = if name == DEFAULT_USER { users.default_user() } else { users.all.get(name)?.clone() };
         Some(User { is_on: self.is_on(name, &user), ..user })
     }
 
-    pub(crate) fn user(&self, name: &str) -> Option<User> {
+    pub fn user(&self, name: &str) -> Option<User> {
         self.keys().users.get(name).map(|user| User { is_on: self.is_on(name, user), ..User::clone(user) })
     }
 
-    pub(crate) fn user_names(&self) -> Vec<String> {
+    pub fn user_names(&self) -> Vec<String> {
         self.keys().users.keys().cloned().collect()
     }
 
@@ -85,22 +84,22 @@ impl Node {
     }
 
     /// Whether a client of the Redis port must log in.
-    pub(crate) fn requires_password(&self) -> bool {
+    pub fn requires_password(&self) -> bool {
         !self.accepts(DEFAULT_USER, &self.keys().users[DEFAULT_USER], None)
     }
 
     /// Whether this member still copies the data, and so cannot tell whether its set has a password.
-    pub(crate) fn awaits_users(&self) -> bool {
-        self.is_incomplete() && !self.was_removed()
+    pub fn awaits_users(&self) -> bool {
+        self.log.is_incomplete() && !self.log.was_removed()
     }
 
     /// Whether protected mode turns this client of the Redis port away.
-    pub(crate) fn is_protected_from(&self, from: IpAddr) -> bool {
-        self.access.is_stranger(from) && !self.requires_password()
+    pub fn is_protected_from(&self, from: IpAddr) -> bool {
+        self.is_stranger(from) && !self.requires_password()
     }
 
     /// The pass of a client of the Redis port that has not logged in.
-    pub(crate) fn default_pass(&self, from: IpAddr) -> Option<Pass> {
+    pub fn default_pass(&self, from: IpAddr) -> Option<Pass> {
         if self.requires_password() { None } else { self.user_pass(DEFAULT_USER, None, from) }
     }
 
@@ -109,7 +108,7 @@ impl Node {
         let (answer, table) = (self.ask_for_revision(), self.keys());
         let user = table.users.get(name).filter(|user| self.accepts(name, user, hash.as_ref()))?.clone();
         let is_anybody = name == DEFAULT_USER && user.is_nopass;
-        if is_anybody && self.access.is_stranger(from) {
+        if is_anybody && self.is_stranger(from) {
             return None;
         }
         let grant =
@@ -121,7 +120,7 @@ impl Node {
 
     /// # Errors
     /// As [`pass`](Self::pass). Wrong passwords are counted for each pair of address and user.
-    pub(crate) fn log_in(&self, name: &str, password: &[u8], from: IpAddr) -> Result<Pass> {
+    pub fn log_in(&self, name: &str, password: &[u8], from: IpAddr) -> Result<Pass> {
         let refused =
             || Error::new(Code::Unauthenticated, "invalid username-password pair or user is disabled.");
         let is_meant = |key: &str| name == DEFAULT_USER || name == key;
@@ -138,7 +137,7 @@ impl Node {
             }
         }
         let guesser = (from, Some(hash(name.as_bytes())));
-        self.access.guesses.check(&guesser, self.monotonic()).map_err(or_retry)?;
+        self.guesses.check(&guesser, self.storage.monotonic()).map_err(or_retry)?;
         if is_meant(OPERATOR)
             && let Some(pass) = self.operator_pass(password, &table)
         {
@@ -150,7 +149,7 @@ impl Node {
         }
         self.user_pass(name, Some(hex_hash(password)), from).ok_or_else(|| {
             // Other names are not limited in number, and would flood the log.
-            if self.access.guesses.count(guesser, password, self.monotonic())
+            if self.guesses.count(guesser, password, self.storage.monotonic())
                 && (user.is_some() || is_meant(OPERATOR))
             {
                 tracing::warn!(%from, user = name, "a client has sent a wrong password or operator's key");
@@ -172,7 +171,7 @@ impl Node {
 
     /// Whether the primary had newer users at this login than this node has now, and they are not about to arrive.
     #[inline]
-    pub(crate) fn lacks_users_for(&self, pass: &Pass) -> bool {
+    pub fn lacks_users_for(&self, pass: &Pass) -> bool {
         let Some(Proof { accepted_at, answer: Some(answer), .. }) =
             pass.login.as_ref().map(|login| &*login.proof)
         else {
@@ -225,20 +224,20 @@ mod tests {
 
     #[test]
     fn a_copying_member_accepts_no_unknown_password() {
-        let node = Node::simulated();
-        node.engine().demote().unwrap();
-        node.log_in("default", b"pw", HERE).unwrap();
-        node.replication().set_complete(false);
-        assert_eq!(node.log_in("default", b"pw", HERE).unwrap_err().code(), Code::Recovering);
+        let access = Access::simulated();
+        access.storage.engine.demote().unwrap();
+        access.log_in("default", b"pw", HERE).unwrap();
+        access.log.replication.set_complete(false);
+        assert_eq!(access.log_in("default", b"pw", HERE).unwrap_err().code(), Code::Recovering);
     }
 
     #[test]
     fn a_replica_that_is_behind_limits_guesses_with_an_error_that_clients_retry() {
-        let node = Node::simulated();
-        node.protect(Some(OPERATOR_KEY), false);
-        node.engine().demote().unwrap();
-        let guess = |n: u32| node.log_in(OPERATOR, &n.to_le_bytes(), HERE).unwrap_err().code();
-        let operator = || node.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
+        let access = Access::simulated();
+        access.protect(Some(OPERATOR_KEY), false);
+        access.storage.engine.demote().unwrap();
+        let guess = |n: u32| access.log_in(OPERATOR, &n.to_le_bytes(), HERE).unwrap_err().code();
+        let operator = || access.log_in(OPERATOR, OPERATOR_KEY.as_bytes(), HERE);
         operator().unwrap();
         (0..WRONG_MAX).for_each(|n| assert_eq!(guess(n), Code::Recovering));
         assert_eq!(operator().unwrap_err().code(), Code::Recovering);
@@ -247,9 +246,9 @@ mod tests {
     /// No copy will come, so a client that was told to retry would never stop.
     #[test]
     fn a_removed_member_waits_for_no_users() {
-        let node = Node::simulated();
-        node.engine().demote().unwrap();
-        node.replication().set_members(ReplicaSet { is_removed: true, ..ReplicaSet::default() });
-        assert_eq!(node.log_in("default", b"pw", HERE).unwrap().grant().name, "default");
+        let access = Access::simulated();
+        access.storage.engine.demote().unwrap();
+        access.log.replication.set_members(ReplicaSet { is_removed: true, ..ReplicaSet::default() });
+        assert_eq!(access.log_in("default", b"pw", HERE).unwrap().grant().name, "default");
     }
 }

@@ -33,6 +33,7 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_storage::Key;
 use sha2::{Digest as _, Sha256};
 
 pub use self::keys::{KeyInfo, NewKey};
@@ -49,9 +50,11 @@ use self::{
     throttle::Throttle,
 };
 use super::{
-    Key, Node,
+    configuration::{ConfigStore, users::DEFAULT_USER},
     error::{Code, Error, Result},
-    users::DEFAULT_USER,
+    replication::ReplicatedLog,
+    storage::Storage,
+    topology::Topology,
 };
 use crate::sync::Mutex;
 
@@ -199,8 +202,12 @@ impl Pass {
     }
 }
 
-/// The keys of a node, and the counters for its limits.
-pub(super) struct Access {
+/// Decides which clients a node admits: its keys, its users, and the counters for its limits.
+pub(crate) struct Access {
+    pub(super) storage: Arc<Storage>,
+    pub(super) log: Arc<ReplicatedLog>,
+    pub(super) config: Arc<ConfigStore>,
+    pub(super) topology: Arc<Topology>,
     /// The operator's decisions at the start.
     rules: OnceLock<Rules>,
     /// The keys of the data set, as parsed at the last lookup.
@@ -246,13 +253,17 @@ impl Rules {
     }
 }
 
-impl Default for Access {
-    fn default() -> Access {
+impl Access {
+    pub(super) fn new(topology: &Arc<Topology>) -> Arc<Access> {
         let all = |name: &str| {
             let (prefix, databases) = Default::default();
             Arc::new(Grant { name: name.to_owned(), right: Right::Admin, prefix, databases })
         };
-        Access {
+        Arc::new(Access {
+            storage: topology.storage.clone(),
+            log: topology.log.clone(),
+            config: topology.config.clone(),
+            topology: topology.clone(),
             rules: OnceLock::new(),
             table: Mutex::default(),
             own_changes: AtomicU64::new(0),
@@ -269,11 +280,9 @@ impl Default for Access {
             rate: Throttle::new(1, 1),
             everybody: all("default"),
             operator: all(OPERATOR),
-        }
+        })
     }
-}
 
-impl Access {
     fn rules(&self) -> &Rules {
         self.rules.get_or_init(Rules::default)
     }
@@ -303,57 +312,57 @@ pub fn operator_key(text: &str) -> Result<&str> {
     Ok(key)
 }
 
-impl Node {
-    /// Sets the operator's key, once and before the first request. `is_open`: clients need no key.
+impl Access {
+    /// Sets the operator's key, once and before the first request.
     pub fn protect(&self, operator: Option<&str>, is_open: bool) {
         let rules = Rules { operator: operator.map(|key| hash(key.as_bytes())), is_open };
-        assert!(self.access.rules.set(rules).is_ok(), "this is decided before the first request");
+        assert!(self.rules.set(rules).is_ok(), "this is decided before the first request");
     }
 
     /// In protected mode, clients on other machines are never served without a password or a key.
-    pub(crate) fn set_protected_mode(&self, is_on: bool) {
-        self.access.is_local_only.store(is_on, Ordering::Relaxed);
+    pub fn set_protected_mode(&self, is_on: bool) {
+        self.is_local_only.store(is_on, Ordering::Relaxed);
     }
 
-    pub(crate) fn protected_mode(&self) -> bool {
-        self.access.is_local_only.load(Ordering::Relaxed)
+    pub fn protected_mode(&self) -> bool {
+        self.is_local_only.load(Ordering::Relaxed)
     }
 
-    /// Whether clients need a key. On the Redis port a user's password may do instead.
+    /// Whether clients need a key.
     pub fn requires_key(&self) -> bool {
         self.has_closing_key() || !self.keys().users[DEFAULT_USER].is_open()
     }
 
     /// Whether a key closes all ports.
-    pub(crate) fn has_closing_key(&self) -> bool {
-        self.access.rules().closes(self.keys().needs_keys)
+    pub fn has_closing_key(&self) -> bool {
+        self.rules().closes(self.keys().needs_keys)
     }
 
     /// What each key allows, that of the operator first.
     ///
     /// # Errors
     /// As [`list_keys`](Self::list_keys).
-    pub(crate) fn grants(&self) -> Result<Vec<Grant>> {
-        let operator = self.access.rules().operator.map(|_| (*self.access.operator).clone());
+    pub fn grants(&self) -> Result<Vec<Grant>> {
+        let operator = self.rules().operator.map(|_| (*self.operator).clone());
         Ok(operator.into_iter().chain(self.list_keys()?.into_iter().map(|key| key.grant)).collect())
+    }
+
+    /// Whether this node may have yet to receive API keys or users: from its primary, or from the cluster that its set joins.
+    fn may_lack_keys(&self) -> bool {
+        self.log.is_behind() || self.topology.placement().is_some_and(|placement| placement.is_awaited())
     }
 
     /// Whether any key exists.
     pub fn has_keys(&self) -> bool {
-        self.access.rules().operator.is_some() || !self.keys().keys.is_empty()
+        self.rules().operator.is_some() || !self.keys().keys.is_empty()
     }
 
     /// Authenticates a client that sends this key, or none.
-    ///
-    /// # Errors
-    /// `Unauthenticated` if a key is needed and it is missing or wrong; `RateLimited` after many wrong ones from this address;
-    /// `Recovering` for an unknown key on a replica, or in a joining set, that may not have received it yet.
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
-        let access = &self.access;
         // First, so that a change in between is noticed at the next request.
         let at = self.access_version();
-        if !self.requires_key() && !access.is_stranger(from) {
-            return Ok(Pass::new(access.everybody.clone(), None, at));
+        if !self.requires_key() && !self.is_stranger(from) {
+            return Ok(Pass::new(self.everybody.clone(), None, at));
         }
         let Some(secret) = secret else {
             let what = "this server requires an API key: send `Authorization: Bearer KEY` over HTTP, or AUTH on the Redis port";
@@ -373,11 +382,11 @@ impl Node {
                 .find(secret)
                 .ok_or_else(|| if may_lack_keys { not_yet_known("key") } else { refused() });
         }
-        access.guesses.check(&(from, None), self.monotonic())?;
+        self.guesses.check(&(from, None), self.storage.monotonic())?;
         if let Some(pass) = self.operator_pass(secret, &table) {
             return Ok(pass);
         }
-        if access.guesses.count((from, None), secret, self.monotonic()) {
+        if self.guesses.count((from, None), secret, self.storage.monotonic()) {
             tracing::warn!(%from, "a client has sent a wrong operator's key");
         }
         Err(refused())
@@ -385,14 +394,14 @@ impl Node {
 
     fn operator_pass(&self, secret: &[u8], table: &Table) -> Option<Pass> {
         // The time that it takes to compare hashes reveals nothing about the key.
-        (self.access.rules().operator == Some(hash(secret)))
-            .then(|| Pass::new(self.access.operator.clone(), Some(OPERATOR.into()), table.at))
+        (self.rules().operator == Some(hash(secret)))
+            .then(|| Pass::new(self.operator.clone(), Some(OPERATOR.into()), table.at))
     }
 
     /// Whether requests with this pass need no further checks: it permits everything, and no rate limit is set.
     #[inline]
     pub fn is_free(&self, pass: &Pass) -> bool {
-        pass.is_unlimited && self.is_current(pass) && !self.access.limits_rate.load(Ordering::Relaxed)
+        pass.is_unlimited && self.is_current(pass) && !self.limits_rate.load(Ordering::Relaxed)
     }
 
     /// Whether the configuration is unchanged since this pass was checked.
@@ -401,7 +410,7 @@ impl Node {
         pass.at == self.access_version()
     }
 
-    /// Checks a pass again after a change of the configuration. `None` if it is no longer valid.
+    /// Checks a pass again after a change of the configuration.
     pub fn renewed(&self, pass: &Pass) -> Option<Pass> {
         let table = self.keys();
         if let Some(login) = &pass.login {
@@ -421,7 +430,7 @@ impl Node {
     /// # Errors
     /// `Unauthenticated` if it was revoked meanwhile.
     #[inline]
-    pub(crate) fn check_pass(&self, pass: &Pass) -> Result<()> {
+    pub fn check_pass(&self, pass: &Pass) -> Result<()> {
         match pass.has_key() {
             _ if self.is_current(pass) || self.renewed(pass).is_some() => Ok(()),
             true => Err(Error::new(Code::Unauthenticated, "the API key of this client was revoked")),
@@ -430,39 +439,36 @@ impl Node {
     }
 
     /// As [`check_pass`](Self::check_pass), after a read of the log. A replica has a revocation in its log before it applies it.
-    pub(crate) async fn check_log_reader(&self, pass: Option<&Pass>) -> Result<()> {
+    pub async fn check_log_reader(&self, pass: Option<&Pass>) -> Result<()> {
         let Some(pass) = pass else { return Ok(()) };
-        while self.engine.is_config_arriving() {
+        while self.storage.engine.is_config_arriving() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         self.check_pass(pass)
     }
 
-    /// Limits the requests per second of each key, and of each address without a key. `None`: no limit.
+    /// Limits the requests per second of each key, and of each address without a key.
     pub fn set_rate_limit(&self, per_sec: Option<u32>) {
         if let Some(per_sec) = per_sec {
-            self.access.rate.set(per_sec, per_sec);
+            self.rate.set(per_sec, per_sec);
         }
-        self.access.limits_rate.store(per_sec.is_some(), Ordering::Relaxed);
+        self.limits_rate.store(per_sec.is_some(), Ordering::Relaxed);
     }
 
     /// The limit that [`set_rate_limit`](Self::set_rate_limit) has set.
     pub fn rate_limit(&self) -> Option<u32> {
-        self.access.limits_rate.load(Ordering::Relaxed).then(|| self.access.rate.per_sec())
+        self.limits_rate.load(Ordering::Relaxed).then(|| self.rate.per_sec())
     }
 
     /// Counts a request.
-    ///
-    /// # Errors
-    /// `RateLimited` if there were too many: this request must not run.
     #[inline]
     pub fn count_request(&self, pass: &Pass, from: IpAddr) -> Result<()> {
-        if self.access.limits_rate.load(Ordering::Relaxed) { self.take_turn(pass, from) } else { Ok(()) }
+        if self.limits_rate.load(Ordering::Relaxed) { self.take_turn(pass, from) } else { Ok(()) }
     }
 
     fn take_turn(&self, pass: &Pass, from: IpAddr) -> Result<()> {
         let who = pass.id.clone().map_or(Who::Address(from), Who::Key);
-        let (rate, now) = (&self.access.rate, self.monotonic());
+        let (rate, now) = (&self.rate, self.storage.monotonic());
         let refused = |wait: Duration| {
             let what = format!("more than {} requests per second, try again in", rate.per_sec());
             Error::new(Code::RateLimited, format!("{what} {} ms", wait.as_millis() + 1))
@@ -489,7 +495,7 @@ mod tests {
     use emberkeep_storage::sim::{clock::SimClock, disk::SimDisk};
 
     use super::*;
-    use crate::node::{Node, replication::Advertised};
+    use crate::node::replication::Advertised;
 
     pub(super) const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
     pub(super) const OPERATOR_KEY: &str = "0123456789abcdef";
@@ -498,58 +504,60 @@ mod tests {
         NewKey { name: name.to_owned(), right, prefix: b"app:".to_vec(), databases: vec![0, 3] }
     }
 
-    fn add(node: &Node, key: NewKey) -> String {
-        node.add_key(key, "a test").unwrap().0
+    fn add(access: &Access, key: NewKey) -> String {
+        access.add_key(key, "a test").unwrap().0
     }
 
     #[test]
     fn without_any_key_everybody_may_do_everything_and_with_one_nobody_may_without() {
-        let node = Node::simulated();
-        let before = node.pass(None, HERE).unwrap();
+        let access = Access::simulated();
+        let before = access.pass(None, HERE).unwrap();
         before.grant().check(Right::Admin).unwrap();
         let admin = NewKey { name: "ada".into(), right: Right::Admin, prefix: vec![], databases: vec![] };
-        let secret = add(&node, admin);
-        assert!(!node.is_current(&before) && node.renewed(&before).is_none());
-        assert_eq!(node.pass(None, HERE).unwrap_err().code(), Code::Unauthenticated);
-        assert_eq!(node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code(), Code::Unauthenticated);
-        assert_eq!(node.pass(Some(secret.as_bytes()), HERE).unwrap().grant().name, "ada");
+        let secret = add(&access, admin);
+        assert!(!access.is_current(&before) && access.renewed(&before).is_none());
+        assert_eq!(access.pass(None, HERE).unwrap_err().code(), Code::Unauthenticated);
+        assert_eq!(access.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code(), Code::Unauthenticated);
+        assert_eq!(access.pass(Some(secret.as_bytes()), HERE).unwrap().grant().name, "ada");
     }
 
     #[test]
     fn a_key_allows_what_it_says_until_it_is_revoked() {
-        let node = Node::simulated();
-        node.protect(Some(OPERATOR_KEY), false);
-        node.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap().grant().check(Right::Admin).unwrap();
-        let secret = add(&node, new_key("shop", Right::Writer));
-        let pass = node.pass(Some(secret.as_bytes()), HERE).unwrap();
+        let access = Access::simulated();
+        access.protect(Some(OPERATOR_KEY), false);
+        access.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap().grant().check(Right::Admin).unwrap();
+        let secret = add(&access, new_key("shop", Right::Writer));
+        let pass = access.pass(Some(secret.as_bytes()), HERE).unwrap();
         let grant = pass.grant();
         grant.check(Right::Writer).unwrap();
         assert!(grant.check(Right::Admin).unwrap_err().detail().contains("needs the role admin"));
         grant.check_key(Key { namespace: 3, bytes: b"app:1" }).unwrap();
         assert!(grant.check_key(Key { namespace: 3, bytes: b"ap" }).unwrap_err().detail().contains("app:"));
         assert!(grant.check_key(Key { namespace: 1, bytes: b"app:1" }).unwrap_err().detail().contains("0,3"));
-        node.request(node.revoke_key("shop", "a test").unwrap());
-        assert!(!node.is_current(&pass) && node.renewed(&pass).is_none());
-        assert!(node.pass(Some(secret.as_bytes()), HERE).is_err());
+        access.log.request(access.revoke_key("shop", "a test").unwrap());
+        assert!(!access.is_current(&pass) && access.renewed(&pass).is_none());
+        assert!(access.pass(Some(secret.as_bytes()), HERE).is_err());
     }
 
     /// Clients retry a 503, but no 401.
     #[test]
     fn a_replica_calls_a_key_or_password_wrong_only_while_it_is_up_to_date() {
         let clock = Arc::new(SimClock::new());
-        let node = Node::simulated_with(&SimDisk::new(), clock.clone());
-        node.protect(Some(OPERATOR_KEY), false);
-        node.engine().demote().unwrap();
+        let access = Access::new(&Topology::new(&ConfigStore::new(&ReplicatedLog::new(
+            &Storage::simulated_with(&SimDisk::new(), clock.clone()),
+        ))));
+        access.protect(Some(OPERATOR_KEY), false);
+        access.storage.engine.demote().unwrap();
         let refusal = || {
-            let code = node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code();
-            assert_eq!(node.log_in("shop", b"pw", HERE).unwrap_err().code(), code);
+            let code = access.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code();
+            assert_eq!(access.log_in("shop", b"pw", HERE).unwrap_err().code(), code);
             code
         };
-        let (replication, primary) = (node.replication(), Address::new("primary", 8080));
+        let (replication, primary) = (&access.log.replication, Address::new("primary", 8080));
         assert_eq!(refusal(), Code::Recovering, "it knows no primary");
         replication.elected(Some(Advertised { http: primary.clone(), resp: None }));
         assert_eq!(refusal(), Code::Recovering, "it has not caught up");
-        replication.report(&primary, |upstream| upstream.current_at = Some(node.monotonic()));
+        replication.report(&primary, |upstream| upstream.current_at = Some(access.storage.monotonic()));
         replication.set_complete(false);
         assert_eq!(refusal(), Code::Recovering, "it copies the data");
         replication.set_complete(true);
@@ -560,45 +568,45 @@ mod tests {
 
     #[test]
     fn a_set_that_waits_to_join_a_cluster_calls_no_key_wrong() {
-        let node = Node::simulated();
-        node.protect(Some(OPERATOR_KEY), false);
-        node.await_cluster();
-        assert_eq!(node.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code(), Code::Recovering);
+        let access = Access::simulated();
+        access.protect(Some(OPERATOR_KEY), false);
+        access.topology.await_cluster();
+        assert_eq!(access.pass(Some(b"ek_00000000_x"), HERE).unwrap_err().code(), Code::Recovering);
     }
 
     #[test]
     fn wrong_keys_are_counted_by_address() {
-        let node = Node::simulated();
-        node.protect(Some(OPERATOR_KEY), false);
+        let access = Access::simulated();
+        access.protect(Some(OPERATOR_KEY), false);
         for guess in 0..guesses::WRONG_MAX {
             assert_eq!(
-                node.pass(Some(&guess.to_le_bytes()), HERE).unwrap_err().code(),
+                access.pass(Some(&guess.to_le_bytes()), HERE).unwrap_err().code(),
                 Code::Unauthenticated
             );
         }
-        assert_eq!(node.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap_err().code(), Code::RateLimited);
-        node.pass(Some(OPERATOR_KEY.as_bytes()), "10.0.0.7".parse().unwrap()).unwrap();
+        assert_eq!(access.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap_err().code(), Code::RateLimited);
+        access.pass(Some(OPERATOR_KEY.as_bytes()), "10.0.0.7".parse().unwrap()).unwrap();
     }
 
     #[test]
     fn requests_beyond_the_limit_are_refused_until_it_is_lifted() {
-        let node = Node::simulated();
-        let pass = node.pass(None, HERE).unwrap();
-        node.set_rate_limit(Some(5));
-        let refused = (0..9).filter(|_| node.count_request(&pass, HERE).is_err()).count();
-        assert_eq!((refused, node.rate_limit()), (4, Some(5)));
-        node.set_rate_limit(None);
-        node.count_request(&pass, HERE).unwrap();
+        let access = Access::simulated();
+        let pass = access.pass(None, HERE).unwrap();
+        access.set_rate_limit(Some(5));
+        let refused = (0..9).filter(|_| access.count_request(&pass, HERE).is_err()).count();
+        assert_eq!((refused, access.rate_limit()), (4, Some(5)));
+        access.set_rate_limit(None);
+        access.count_request(&pass, HERE).unwrap();
     }
 
     #[test]
     fn keys_that_this_release_cannot_read_let_nobody_in_but_the_operator() {
-        let node = Node::simulated();
-        node.protect(Some(OPERATOR_KEY), false);
-        let secret = add(&node, new_key("shop", Right::Reader));
-        drop(node.engine().set_config(b"{\"keys\":[],\"later\":1}", None).unwrap());
-        assert!(node.pass(Some(secret.as_bytes()), HERE).is_err());
-        node.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap();
-        assert!(node.add_key(new_key("more", Right::Reader), "a test").is_err(), "nothing is overwritten");
+        let access = Access::simulated();
+        access.protect(Some(OPERATOR_KEY), false);
+        let secret = add(&access, new_key("shop", Right::Reader));
+        drop(access.storage.engine.set_config(b"{\"keys\":[],\"later\":1}", None).unwrap());
+        assert!(access.pass(Some(secret.as_bytes()), HERE).is_err());
+        access.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap();
+        assert!(access.add_key(new_key("more", Right::Reader), "a test").is_err(), "nothing is overwritten");
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::users::{
+use crate::node::configuration::users::{
     DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, Users, hex_hash, json_len,
 };
 

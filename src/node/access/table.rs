@@ -5,10 +5,11 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use super::{Grant, Pass, hash, keys, own_users::OwnUsers};
-use crate::node::{
-    Lsn, Node,
-    configuration::document::Document,
+use emberkeep_storage::Lsn;
+
+use super::{Access, Grant, Pass, hash, keys, own_users::OwnUsers};
+use crate::node::configuration::{
+    document::Document,
     users::{DEFAULT_USER, User, Users},
 };
 
@@ -43,14 +44,14 @@ impl Default for Table {
     }
 }
 
-impl Node {
+impl Access {
     #[inline]
-    pub(crate) fn access_version(&self) -> AccessVersion {
-        (self.engine.config_lsn(), self.access.own_changes.load(Ordering::Acquire))
+    pub fn access_version(&self) -> AccessVersion {
+        (self.storage.engine.config_lsn(), self.own_changes.load(Ordering::Acquire))
     }
 
     pub(super) fn keys(&self) -> Arc<Table> {
-        let mut current = self.access.table.lock();
+        let mut current = self.table.lock();
         if current.at != self.access_version() {
             *current = Arc::new(current.next(self, current.own.clone()));
         }
@@ -58,8 +59,8 @@ impl Node {
     }
 
     pub(super) fn set_own_users(&self, own: OwnUsers) {
-        let mut current = self.access.table.lock();
-        self.access.own_changes.fetch_add(1, Ordering::Release);
+        let mut current = self.table.lock();
+        self.own_changes.fetch_add(1, Ordering::Release);
         *current = Arc::new(current.next(self, Arc::new(own)));
     }
 }
@@ -71,9 +72,9 @@ impl Table {
         (*stored == hash(secret)).then(|| Pass::new(grant.clone(), Some(id.clone()), self.at))
     }
 
-    fn next(&self, node: &Node, own: Arc<OwnUsers>) -> Table {
-        let config = node.engine.config();
-        let at = (config.lsn, node.access_version().1);
+    fn next(&self, access: &Access, own: Arc<OwnUsers>) -> Table {
+        let config = access.storage.engine.config();
+        let at = (config.lsn, access.access_version().1);
         let Document { keys, is_protected, users: stored, .. } = match Document::parse(&config.bytes) {
             Ok(document) => document,
             Err(error) => {
@@ -100,7 +101,7 @@ impl Table {
             if (at.1, needs_keys, &stored) == (self.at.1, self.needs_keys, &self.stored) {
                 (self.users.clone(), self.has_local_users)
             } else {
-                let has_keys = node.access.rules.get().map_or(needs_keys, |rules| rules.closes(needs_keys));
+                let has_keys = access.rules.get().map_or(needs_keys, |rules| rules.closes(needs_keys));
                 let merged = own.merge(&stored, has_keys).users;
                 let differs = !stored.changed_names(&merged).is_empty();
                 (shared(merged), differs)

@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    hash::{BuildHasher, Hash},
+    hash::Hash,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };

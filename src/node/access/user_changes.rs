@@ -8,17 +8,19 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_storage::Role;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use super::{Caller, Pass, own_users::OwnUsers};
+use super::{Access, Caller, Pass, own_users::OwnUsers};
 use crate::{
     node::{
-        Node, Role,
-        configuration::document::refuse_if_fenced,
+        configuration::{
+            document::refuse_if_fenced,
+            upgrade::FORMAT_ZONES,
+            users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
+        },
         error::{Code, Error, Result},
-        upgrade::FORMAT_ZONES,
-        users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
     },
     placement::FIRST,
 };
@@ -34,43 +36,45 @@ pub(crate) const NEEDS_PEER_KEY: &str = "a password or a rule for the user defau
 
 /// The way to the node that stores users.
 pub(crate) trait ForwardUsers: Send + Sync {
-    /// Runs [`Node::store_users`] there.
+    /// Runs `Access::store_users` there.
     fn forward(self: Arc<Self>, next: Users, by: Option<Caller>) -> BoxFuture<'static, Result<Users>>;
 
     /// Asks for the revision of its users. `None`: it runs a release that does not answer this.
     fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>>;
 }
 
-impl Node {
-    pub(crate) fn forward_users_by(&self, way: Weak<dyn ForwardUsers>) {
-        self.access.forward.get_or_init(|| way);
+impl Access {
+    pub fn forward_users_by(&self, way: Weak<dyn ForwardUsers>) {
+        self.forward.get_or_init(|| way);
     }
 
     pub(super) fn way_to_users(&self) -> Option<Arc<dyn ForwardUsers>> {
-        self.access.forward.get().and_then(Weak::upgrade)
+        self.forward.get().and_then(Weak::upgrade)
     }
 
     pub(super) fn is_plain_replica(&self) -> bool {
-        self.role() == Role::Replica && !self.is_member()
+        self.log.role() == Role::Replica && !self.log.is_member()
     }
 
     fn has_peers(&self) -> bool {
-        self.is_member() || self.placement().is_some() || !self.answering_replicas().is_empty()
+        self.log.is_member()
+            || self.topology.placement().is_some()
+            || !self.log.answering_replicas().is_empty()
     }
 
     /// Returns when the change is durable, and in effect on this node. `change` may run several times.
-    pub(crate) async fn change_users<T, E: From<Error>>(
+    pub async fn change_users<T, E: From<Error>>(
         self: &Arc<Self>,
         by: &Pass,
         change: impl Fn(&mut Users) -> std::result::Result<T, E>,
     ) -> std::result::Result<T, E> {
-        let _turn = self.access.changing.lock().await;
+        let _turn = self.changing.lock().await;
         self.commit_users(Some(by), &self.keys().own, change).await
     }
 
     /// Replaces all users with those of a file. A plain replica applies the edits of its file, and succeeds if that has the same effect.
-    pub(crate) async fn load_users(self: &Arc<Self>, by: &Pass, defined: Definitions) -> Result<()> {
-        let _turn = self.access.changing.lock().await;
+    pub async fn load_users(self: &Arc<Self>, by: &Pass, defined: Definitions) -> Result<()> {
+        let _turn = self.changing.lock().await;
         let before = self.keys();
         if before.own.defined.fits && !defined.fits {
             return Err(too_long(json_len(&defined.users)));
@@ -117,7 +121,7 @@ impl Node {
         if self.is_plain_replica() {
             return Err(Error::new(Code::ReadOnly, ON_REPLICA).into());
         }
-        let document = self.document()?;
+        let document = self.config.document()?;
         let (room, mut stored) = (document.room_for_users(), document.users);
         let mut has_paused = !self.has_peers();
         for _ in 0..ATTEMPTS {
@@ -166,26 +170,26 @@ impl Node {
     }
 
     /// On the primary of the first set: stores these users if theirs is the next revision. Returns the committed ones.
-    pub(crate) async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
+    pub async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
         // A deposed primary must not confirm that there is nothing to revoke.
-        self.wait_for_lease().await;
-        if self.role() != Role::Primary {
+        self.log.wait_for_lease().await;
+        if self.log.role() != Role::Primary {
             return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
         }
         let needs_peer_key =
-            self.has_peers() && !self.is_detached() && !self.access.has_peer_key.load(Ordering::Relaxed);
-        let (users, barrier) = self.change_document(|document| {
+            self.has_peers() && !self.topology.is_detached() && !self.has_peer_key.load(Ordering::Relaxed);
+        let (users, barrier) = self.config.change_document(|document| {
             by.into_iter().try_for_each(|caller| self.check_caller(caller))?;
             if next.revision != document.users.revision + 1 {
                 return Ok((document.users.clone(), None));
             }
-            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
-            self.require_format(FORMAT_ZONES, "stored users")?;
+            refuse_if_fenced(document.is_fenced || self.topology.distrusts_map())?;
+            self.config.require_format(FORMAT_ZONES, "stored users")?;
             if next.restricts_default() && needs_peer_key {
                 return Err(Error::invalid(NEEDS_PEER_KEY));
             }
             if let Some(placement) = &mut document.placement {
-                self.refuse_detached("the users belong to its cluster")?;
+                self.topology.refuse_detached("the users belong to its cluster")?;
                 if placement.own != FIRST {
                     return Err(Error::new(Code::Behind, "this set is joining a cluster: try again"));
                 }
@@ -203,7 +207,7 @@ impl Node {
         })?;
         let (users, before) = users;
         before.iter().for_each(|before| audit(before, &users, by));
-        self.wait_for(barrier).await?;
+        self.log.wait_for(barrier).await?;
         Ok(users)
     }
 
@@ -216,19 +220,24 @@ impl Node {
     }
 
     /// Whether this node is the primary that stores the users, and so always has the current ones.
-    pub(crate) fn stores_users(&self) -> bool {
-        let is_first =
-            self.placement().is_none_or(|placement| placement.own == FIRST && !placement.is_awaited());
-        self.is_detached()
-            || self.role() == Role::Primary && self.has_lease() && is_first && !self.is_fenced()
+    pub fn stores_users(&self) -> bool {
+        let is_first = self
+            .topology
+            .placement()
+            .is_none_or(|placement| placement.own == FIRST && !placement.is_awaited());
+        self.topology.is_detached()
+            || self.log.role() == Role::Primary
+                && self.log.has_lease()
+                && is_first
+                && !self.topology.is_fenced()
     }
 
-    pub(crate) fn users_revision(&self) -> u64 {
+    pub fn users_revision(&self) -> u64 {
         self.keys().stored.revision
     }
 
-    pub(crate) fn has_stored_users(&self) -> bool {
-        !self.cached_document().users.is_empty()
+    pub fn has_stored_users(&self) -> bool {
+        !self.config.cached_document().users.is_empty()
     }
 }
 

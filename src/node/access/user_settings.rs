@@ -11,15 +11,15 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::own_users::{OwnUsers, Record};
-use crate::{
-    node::{
-        Node, Status,
-        error::{Code, Error, Result},
-        run_blocking,
-        users::{Definitions, USERS_LEN_MAX, Users},
-    },
-    sync::MutexGuard,
+use super::{
+    Access,
+    own_users::{OwnUsers, Record},
+};
+use crate::node::{
+    blocking::run_blocking,
+    configuration::users::{Definitions, USERS_LEN_MAX, Users},
+    error::{Code, Error, Result},
+    report::{Check, Status},
 };
 
 const RECORD: &str = ".applied-users";
@@ -31,17 +31,18 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-impl Node {
+impl Access {
     /// Takes the users of the settings, before the first request.
-    pub(crate) fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
-        self.access.has_peer_key.store(has_peer_key, Ordering::Relaxed);
-        let is_shared = self.is_member() || self.placement().is_some() || self.is_plain_replica();
+    pub fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
+        self.has_peer_key.store(has_peer_key, Ordering::Relaxed);
+        let is_shared =
+            self.log.is_member() || self.topology.placement().is_some() || self.is_plain_replica();
         let record = self.read_record()?.unwrap_or_else(|| {
-            let was_released = matches!(self.read_note(RELEASED_RECORD), Ok(Some(_)));
-            let adopted = Record::adopted(&defined, &self.cached_document().users, was_released);
+            let was_released = matches!(self.storage.read_note(RELEASED_RECORD), Ok(Some(_)));
+            let adopted = Record::adopted(&defined, &self.config.cached_document().users, was_released);
             match is_shared || self.has_stored_users() {
                 true => self.write_record(&adopted),
-                false => self.access.lacks_record.store(true, Ordering::Relaxed),
+                false => self.lacks_record.store(true, Ordering::Relaxed),
             }
             adopted
         });
@@ -50,11 +51,11 @@ impl Node {
     }
 
     fn read_record(&self) -> Result<Option<Record>> {
-        if self.is_memory_only() {
+        if self.storage.is_memory_only() {
             return Ok(None);
         }
         let failed = |why: &dyn std::fmt::Display| format!("cannot read the file exports/{RECORD}: {why}");
-        let text = self.read_note(RECORD).map_err(|error| Error::new(Code::Io, failed(&error)))?;
+        let text = self.storage.read_note(RECORD).map_err(|error| Error::new(Code::Io, failed(&error)))?;
         let warn = |error: &serde_json::Error| {
             tracing::warn!("this node adopts the stored users, because it {}", failed(error))
         };
@@ -64,8 +65,8 @@ impl Node {
     /// A full disk must stop neither a startup nor a revocation, so a failure is only logged.
     fn write_record(&self, record: &Record) {
         let text = serde_json::to_string(record).expect("texts are valid JSON");
-        if !self.is_memory_only()
-            && let Err(error) = self.write_note(RECORD, &text)
+        if !self.storage.is_memory_only()
+            && let Err(error) = self.storage.write_note(RECORD, &text)
         {
             tracing::warn!(
                 "the next startup may miss an edit of the users, because exports/{RECORD} was not written: {error}"
@@ -74,13 +75,13 @@ impl Node {
     }
 
     pub(super) async fn record_own_users(self: &Arc<Self>, own: OwnUsers) {
-        let (node, before) = (self.clone(), self.keys().own.clone());
+        let (access, before) = (self.clone(), self.keys().own.clone());
         let record = move || {
-            if node.access.lacks_record.swap(false, Ordering::Relaxed) || own.record != before.record {
-                node.write_record(&own.record);
+            if access.lacks_record.swap(false, Ordering::Relaxed) || own.record != before.record {
+                access.write_record(&own.record);
             }
             if own != *before {
-                node.set_own_users(own);
+                access.set_own_users(own);
             }
             Ok(())
         };
@@ -89,17 +90,18 @@ impl Node {
 
     /// Retries until the merge of the settings is stored, which on a plain replica takes a promotion. Follows the changes that other
     /// nodes make.
-    pub(crate) async fn follow_users(self: Arc<Self>) {
+    pub async fn follow_users(self: Arc<Self>) {
         let own = self.keys().own.clone();
         let observes = own.is_shared && (own.defined.has_list || !own.pending.is_empty());
         let (mut pause, mut retry_at) = (RETRY_MIN, Some(Instant::now()));
         let (mut seen, mut current_users, mut warned) = (None, None, Vec::new());
         while observes || retry_at.is_some() {
             let (is_current, is_replica) = (!self.may_lack_keys(), self.is_plain_replica());
-            let state = Some((self.users_revision(), self.role(), self.format_version(), is_current));
+            let state =
+                Some((self.users_revision(), self.log.role(), self.config.format_version(), is_current));
             if std::mem::replace(&mut seen, state) != state {
                 if observes {
-                    let _turn = self.access.changing.lock().await;
+                    let _turn = self.changing.lock().await;
                     let catches_up =
                         is_current && (is_replica || retry_at.is_none() || current_users.is_some());
                     self.observe_users(catches_up.then_some(&mut current_users)).await;
@@ -120,10 +122,10 @@ impl Node {
 
     /// Writes the first record of a single node. It may get its users from another node, once it is a replica or in a cluster.
     async fn record_first_users(self: &Arc<Self>) {
-        while self.access.lacks_record.load(Ordering::Relaxed) {
+        while self.lacks_record.load(Ordering::Relaxed) {
             sleep(10 * OBSERVE_EVERY).await;
             if self.has_stored_users() {
-                let _turn = self.access.changing.lock().await;
+                let _turn = self.changing.lock().await;
                 self.record_own_users(OwnUsers::clone(&self.keys().own)).await;
             }
         }
@@ -141,15 +143,15 @@ impl Node {
     }
 
     /// Tries once to store the merge of the settings. Health has the reason of a failure.
-    pub(crate) async fn store_own_users(self: &Arc<Self>) -> bool {
-        let _turn = self.access.changing.lock().await;
+    pub async fn store_own_users(self: &Arc<Self>) -> bool {
+        let _turn = self.changing.lock().await;
         let own = self.keys().own.clone();
         let outcome: Result<()> =
             match own.pending.is_empty() && !(own.defined.has_list && self.is_plain_replica()) {
                 true => Ok(()),
                 false => self.commit_users(None, &own, |_| Ok(())).await,
             };
-        *self.unstored() = match &outcome {
+        *self.unstored.lock() = match &outcome {
             // From now on, only a lack of room keeps users local.
             Ok(()) => format!("the users are too long together, max={USERS_LEN_MAX}"),
             Err(error) => error.detail().to_owned(),
@@ -179,14 +181,10 @@ impl Node {
         *warned = users;
     }
 
-    fn unstored(&self) -> MutexGuard<'_, String> {
-        self.access.unstored.lock()
-    }
-
-    pub(in crate::node) fn users_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn users_check(&self) -> Option<Check> {
         let (what, why) = (
             "the users of this node's settings apply only here, not on other nodes or in backups",
-            self.unstored().clone(),
+            self.unstored.lock().clone(),
         );
         (!why.is_empty() && self.keys().has_local_users)
             .then(|| ("users", Status::Warn, format!("{what}: {why}")))

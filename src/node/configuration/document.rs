@@ -5,21 +5,21 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::{Config, Level, Scope, Settings, Share, limits::CONFIG_LEN_MAX};
+use emberkeep_storage::{AckBarrier, Config, Level, Lsn, Scope, Settings, Share, limits::CONFIG_LEN_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    ConfigStore,
+    clock_lag::ClockLag,
     joins::Joins,
-    policy::Policy,
     set_settings::{Chosen, Stored, is_nearly},
     upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS, FORMAT_ZONES},
     users::{Users, json_len},
 };
 use crate::{
     node::{
-        AckBarrier, Lsn, Node,
         error::{Code, Error, Result},
-        time::clock_lag::ClockLag,
+        storage::policy::Policy,
     },
     placement::{Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::MutexGuard,
@@ -269,6 +269,11 @@ pub(in crate::node) fn clock_lag_of(config: &[u8]) -> Duration {
     Document::parse(config).map(|document| document.clock_lag.span()).unwrap_or_default()
 }
 
+/// Whether this is the place of a set that has inherited its settings.
+pub(in crate::node) fn is_joined(placement: &Placement) -> bool {
+    !placement.is_awaited() && placement.own != FIRST
+}
+
 /// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
 pub(in crate::node) fn inherit(config: &[u8], settings: &mut Settings, scope: &mut Scope) {
     let Ok(Document { settings: stored, placement, .. }) = Document::parse(config) else { return };
@@ -278,38 +283,28 @@ pub(in crate::node) fn inherit(config: &[u8], settings: &mut Settings, scope: &m
     {
         settings.max_bytes = Some(value);
     }
-    let has_joined = placement.as_ref().is_some_and(super::inheritance::is_joined);
+    let has_joined = placement.as_ref().is_some_and(is_joined);
     let policy =
         inherited(stored.eviction, Policy { eviction: settings.eviction, scope: *scope }, has_joined);
     (settings.eviction, *scope) = (policy.eviction, policy.scope);
 }
 
 /// The policy of the set if it overrides the flag `own`, else that. The policy of a cluster also overrides a missing flag.
-fn inherited(stored: Option<Chosen<String>>, own: Policy, has_joined: bool) -> Policy {
+pub(in crate::node) fn inherited(stored: Option<Chosen<String>>, own: Policy, has_joined: bool) -> Policy {
     let stored =
         stored.filter(|stored| stored.flag == own.name() || has_joined && own.name() == Policy::DEFAULT);
     stored.and_then(|stored| Policy::parse(&stored.value).ok()).unwrap_or(own)
 }
 
-impl Node {
-    /// As [`inherit`], for the policy of a replica that is about to be promoted.
-    pub(in crate::node) async fn inherit_policy(&self) -> Result<()> {
-        self.resume_inherited();
-        let own = self.policy();
-        match inherited(self.stored_settings().eviction, own, self.has_joined()) {
-            policy if policy == own => Ok(()),
-            policy => self.set_policy(policy).await,
-        }
-    }
-
+impl ConfigStore {
     pub(in crate::node) fn document(&self) -> Result<Document> {
-        Document::parse(&self.engine.config().bytes)
+        Document::parse(&self.storage.engine.config().bytes)
     }
 
     /// The document, parsed once after each change. One that cannot be read is empty here, and `access` reports it.
     pub(in crate::node) fn cached_document(&self) -> Arc<Document> {
-        let lsn = self.engine.config_lsn();
-        let mut cached = self.cached_document.lock();
+        let lsn = self.storage.engine.config_lsn();
+        let mut cached = self.cached.lock();
         if cached.0 != lsn {
             *cached = (lsn, Arc::new(self.document().unwrap_or_default()));
         }
@@ -317,14 +312,14 @@ impl Node {
     }
 
     /// The slots of this primary, and since when it has served them.
-    pub(crate) fn served_since(&self) -> ServedSince {
+    pub fn served_since(&self) -> ServedSince {
         self.history().served.clone()
     }
 
     /// Locks the history and updates it. Do not lock keys while holding the guard: a script locks keys first, then calls this.
     fn history(&self) -> MutexGuard<'_, History> {
         let mut history = self.history.lock();
-        history.catch_up(&self.engine.config());
+        history.catch_up(&self.storage.engine.config());
         history
     }
 
@@ -337,21 +332,21 @@ impl Node {
         change: impl FnOnce(&mut Document) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
         let _turn = self.configuring.lock();
-        let before = self.engine.config().bytes;
+        let before = self.storage.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
         document.format = document.format_needed().into();
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
-        let mut barrier = AckBarrier::new(self.engine.config_lsn(), Level::Disk);
+        let mut barrier = AckBarrier::new(self.storage.engine.config_lsn(), Level::Disk);
         if bytes != *before {
             // An unreadable document would lock out every client, also after a restart.
             serde_json::from_slice::<Document>(&bytes).map_err(|e| {
                 Error::invalid(format!("the new configuration of the data set is invalid: {e}"))
             })?;
             // The placement of keys must survive a power failure, even if this server rarely syncs.
-            let level = (!self.is_memory_only()).then_some(Level::Disk);
+            let level = (!self.storage.is_memory_only()).then_some(Level::Disk);
             self.history().writing = Some((bytes[..].into(), document.served()));
-            let written = self.engine.set_config(&bytes, level);
+            let written = self.storage.engine.set_config(&bytes, level);
             // `history` first notes the new document, if it was written.
             self.history().writing = None;
             written.map_err(Error::from_engine)?.defer(&mut barrier);
@@ -365,7 +360,7 @@ mod tests {
     use std::{sync::mpsc, thread, time::Duration};
 
     use super::*;
-    use crate::node::Key;
+    use crate::node::{Key, Node};
 
     /// No recorded directory has a drained set or a running import.
     #[test]
@@ -393,24 +388,24 @@ mod tests {
     #[test]
     fn the_served_slots_are_known_while_a_change_waits_for_a_transaction() {
         let node = Node::simulated();
-        let before = node.served_since();
+        let before = node.config().served_since();
         let (has_begun, (ask, asked)) = (mpsc::channel(), mpsc::channel());
         thread::scope(|scope| {
             let served = node.transact(&mut AckBarrier::default(), |tx| {
                 tx.peek(Key::from("key"));
                 scope.spawn(|| {
-                    let change = node.change_document(|document| {
+                    let change = node.config().change_document(|document| {
                         document.settings.max_bytes = Some(Chosen { value: 2 << 30, flag: 1 << 30 });
                         Ok(has_begun.0.send(()))
                     });
                     change.unwrap().0.unwrap();
                 });
                 has_begun.1.recv().unwrap();
-                scope.spawn(|| ask.send(node.served_since()));
+                scope.spawn(|| ask.send(node.config().served_since()));
                 asked.recv_timeout(Duration::from_secs(10))
             });
             assert_eq!(served.unwrap(), before);
         });
-        assert_eq!(node.served_since().since(before.last_change()), Slots::all());
+        assert_eq!(node.config().served_since().since(before.last_change()), Slots::all());
     }
 }

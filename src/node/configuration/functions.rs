@@ -5,12 +5,12 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use emberkeep_storage::Level;
+use emberkeep_storage::{AckBarrier, Level, Lsn};
 use serde::{Deserialize, Serialize};
 
+use super::ConfigStore;
 use crate::{
     node::{
-        AckBarrier, Lsn, Node,
         error::{Code, Error, Result},
         text::{decode64, encode64},
     },
@@ -106,14 +106,14 @@ fn decode(stored: Option<&str>) -> Result<Vec<Library>> {
     })
 }
 
-impl Node {
+impl ConfigStore {
     /// The functions of the data set. Adds to `barrier` the change that an answer about them depends on.
     ///
     /// # Errors
     /// `Unsupported`.
-    pub(crate) fn functions(&self, barrier: &mut AckBarrier) -> Result<Arc<Functions>> {
+    pub fn functions(&self, barrier: &mut AckBarrier) -> Result<Arc<Functions>> {
         let mut known = self.functions.0.lock();
-        let at = self.engine.config_lsn();
+        let at = self.storage.engine.config_lsn();
         if known.0 != at {
             let stored = self.document()?.functions;
             if stored != known.1.stored {
@@ -121,7 +121,7 @@ impl Node {
             }
             known.0 = at;
         }
-        barrier.and(AckBarrier::new(self.engine.config_lsn(), Level::Disk));
+        barrier.and(AckBarrier::new(self.storage.engine.config_lsn(), Level::Disk));
         Ok(known.1.clone())
     }
 
@@ -130,10 +130,7 @@ impl Node {
     ///
     /// # Errors
     /// The errors of `change`, and of a write; `InvalidArgument` if the libraries are too long; `NeedsUpgrade`.
-    pub(crate) async fn change_functions(
-        &self,
-        change: impl FnOnce(&mut Vec<Library>) -> Result<()>,
-    ) -> Result<()> {
+    pub async fn change_functions(&self, change: impl FnOnce(&mut Vec<Library>) -> Result<()>) -> Result<()> {
         let ((), barrier) = self.change_document(|document| {
             let mut libraries = decode(document.functions.as_deref())?;
             let count = libraries.len();
@@ -144,6 +141,6 @@ impl Node {
             document.functions = encode(&libraries)?;
             if libraries.len() < count.max(1) { Ok(()) } else { document.check_room() }
         })?;
-        self.wait_for(barrier).await
+        self.log.wait_for(barrier).await
     }
 }

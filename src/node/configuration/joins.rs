@@ -7,8 +7,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::upgrade::FORMAT_OPERATIONS;
-use crate::node::{Node, error::Result, run_blocking};
+use super::{ConfigStore, upgrade::FORMAT_OPERATIONS};
+use crate::node::{blocking::run_blocking, error::Result};
 
 /// What a set intends with a new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,13 +25,13 @@ pub(crate) struct Join {
 /// By the id of the new member.
 pub(crate) type Joins = BTreeMap<u64, Join>;
 
-impl Node {
+impl ConfigStore {
     /// Whether the format of the data has room for joins.
-    pub(crate) fn stores_joins(&self) -> bool {
+    pub fn stores_joins(&self) -> bool {
         self.format_version() >= FORMAT_OPERATIONS
     }
 
-    pub(crate) fn stored_joins(&self) -> Joins {
+    pub fn stored_joins(&self) -> Joins {
         self.cached_document().joins.clone()
     }
 
@@ -39,18 +39,18 @@ impl Node {
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) async fn store_joins(self: &Arc<Self>, joins: Joins) -> Result<()> {
+    pub async fn store_joins(self: &Arc<Self>, joins: Joins) -> Result<()> {
         if !self.stores_joins() || self.stored_joins() == joins {
             return Ok(());
         }
-        let node = self.clone();
+        let config = self.clone();
         let store = move || {
-            node.change_document(|document| {
+            config.change_document(|document| {
                 document.joins = joins;
                 Ok(())
             })
         };
         let ((), barrier) = run_blocking(store).await?;
-        self.wait_for(barrier).await.map(drop)
+        self.log.wait_for(barrier).await.map(drop)
     }
 }

@@ -9,12 +9,13 @@ use std::{
     sync::{OnceLock, Weak},
 };
 
+use emberkeep_storage::Role;
 use tokio::{sync::Mutex, time::Instant};
 
+use super::ConfigStore;
 use crate::node::{
-    Node, Role,
+    blocking::run_blocking,
     error::{Code, Error, Result},
-    run_blocking,
 };
 
 /// The latest format version that this release reads.
@@ -94,19 +95,19 @@ pub(crate) fn refuse_upgrade(version: u16, obstacles: &[String]) -> Result<()> {
     Err(Error::new(Code::NeedsUpgrade, format!("{what}: {}; {remedy}", obstacles.join(", "))))
 }
 
-impl Node {
+impl ConfigStore {
     /// The format version of the data directory.
-    pub(crate) fn format_version(&self) -> u16 {
-        self.engine.format_version()
+    pub fn format_version(&self) -> u16 {
+        self.storage.engine.format_version()
     }
 
     /// Whether the data set may hold collections.
-    pub(crate) fn is_upgraded(&self) -> bool {
+    pub fn is_upgraded(&self) -> bool {
         self.format_version() >= FORMAT_COLLECTIONS
     }
 
     /// Refuses to store `what` in data that an earlier release can still take back.
-    pub(crate) fn require_format(&self, needed: u16, what: &str) -> Result<()> {
+    pub fn require_format(&self, needed: u16, what: &str) -> Result<()> {
         let version = self.format_version();
         if version >= needed {
             return Ok(());
@@ -119,12 +120,12 @@ impl Node {
     }
 
     /// Connects this member with its set, once.
-    pub(crate) fn share_gate(&self, set: Weak<dyn UpgradeSet>) {
+    pub fn share_gate(&self, set: Weak<dyn UpgradeSet>) {
         self.gate.set.get_or_init(|| set);
     }
 
     /// Allows collections in this data set.
-    pub(crate) async fn upgrade_format(&self) -> Result<()> {
+    pub async fn upgrade_format(&self) -> Result<()> {
         self.upgrade_format_to(FORMAT_COLLECTIONS).await
     }
 
@@ -132,12 +133,12 @@ impl Node {
     ///
     /// # Errors
     /// `NeedsUpgrade` if a member or a replica runs an earlier release, or a member does not answer; `ReadOnly` on a replica; `Io`.
-    pub(crate) async fn upgrade_format_to(&self, version: u16) -> Result<()> {
+    pub async fn upgrade_format_to(&self, version: u16) -> Result<()> {
         let mut refused = self.gate.refused.lock().await;
         if self.format_version() >= version {
             return Ok(());
         }
-        if self.role() != Role::Primary {
+        if self.log.role() != Role::Primary {
             return Err(Error::new(Code::ReadOnly, "only the primary upgrades the format of the data set"));
         }
         let begun = Instant::now();
@@ -158,11 +159,11 @@ impl Node {
     }
 
     /// Fails as [`upgrade_format_to`](Self::upgrade_format_to) would for an old or silent node, and changes nothing.
-    pub(crate) async fn check_upgrade(&self, version: u16) -> Result<()> {
+    pub async fn check_upgrade(&self, version: u16) -> Result<()> {
         match self.gate.set.get().and_then(Weak::upgrade) {
             _ if self.format_version() >= version => Ok(()),
             Some(set) => set.check(version).await,
-            None => refuse_upgrade(version, &self.old_replicas(version)),
+            None => refuse_upgrade(version, &self.log.old_replicas(version)),
         }
     }
 
@@ -172,8 +173,8 @@ impl Node {
     }
 
     /// Marks the directory of this node, and asks no other.
-    pub(crate) async fn mark_format(&self, version: u16) -> Result<()> {
-        let (engine, before) = (self.engine.clone(), self.format_version());
+    pub async fn mark_format(&self, version: u16) -> Result<()> {
+        let (engine, before) = (self.storage.engine.clone(), self.format_version());
         run_blocking(move || engine.upgrade_format_to(version).map_err(Error::from_engine)).await?;
         if self.format_version() > before {
             tracing::info!(version = self.format_version(), "the format of the data directory was upgraded");
@@ -216,14 +217,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_share_one_failed_attempt_and_a_later_one_tries_again() {
-        let (node, set) = (Node::simulated(), Arc::<Hung>::default());
-        node.share_gate(Arc::<Hung>::downgrade(&set));
-        for failed in join_all((0..20).map(|_| node.upgrade_format())).await {
+        let (config, set) = (ConfigStore::simulated(), Arc::<Hung>::default());
+        config.share_gate(Arc::<Hung>::downgrade(&set));
+        for failed in join_all((0..20).map(|_| config.upgrade_format())).await {
             assert!(failed.unwrap_err().detail().contains("cache2"));
         }
-        assert_eq!((set.0.load(Ordering::Relaxed), node.format_version()), (1, 1));
+        assert_eq!((set.0.load(Ordering::Relaxed), config.format_version()), (1, 1));
         tokio::time::sleep(Duration::from_secs(60)).await;
-        node.upgrade_format().await.unwrap_err();
+        config.upgrade_format().await.unwrap_err();
         assert_eq!(set.0.load(Ordering::Relaxed), 2);
     }
 }

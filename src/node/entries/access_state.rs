@@ -41,7 +41,7 @@ pub(in crate::node) struct AccessState {
 impl Node {
     /// A number that changes when reads change the eviction order. Zero if they have not.
     pub(crate) fn access_changes(&self) -> u64 {
-        match self.policy().eviction {
+        match self.storage.policy().eviction {
             Eviction::NoEviction | Eviction::Fifo | Eviction::Random => 0,
             _ => self.engine.stats().hits + self.access_state.received.load(Ordering::Relaxed),
         }
@@ -68,7 +68,7 @@ impl Node {
     /// Applies the file, as far as it can be read. Blocks.
     pub(crate) fn load_access_state(&self) {
         let load = || {
-            let mut file = file::open(&*self.vfs, &self.exports.dir().join(NAME))?;
+            let mut file = file::open(&*self.storage.vfs, &self.storage.exports.dir().join(NAME))?;
             while file.limit() > 0 {
                 let (mut len, mut chunk) = ([0; 4], Vec::new());
                 file.read_exact(&mut len)?;
@@ -81,7 +81,7 @@ impl Node {
             }
             Ok(())
         };
-        if !self.is_memory_only()
+        if !self.storage.is_memory_only()
             && let Err(error) = load()
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -93,7 +93,7 @@ impl Node {
 
     /// Saves the state for as long as the node runs.
     pub(crate) async fn keep_access_state(self: Arc<Self>) {
-        while !self.is_memory_only() {
+        while !self.storage.is_memory_only() {
             tokio::time::sleep(self.access_interval()).await;
             self.save_access_state().await;
         }
@@ -110,10 +110,11 @@ impl Node {
     fn write_access_state(&self) -> io::Result<()> {
         let mut saved = self.access_state.saved.lock();
         let changes = self.access_changes();
-        if changes == *saved || self.is_memory_only() {
+        if changes == *saved || self.storage.is_memory_only() {
             return Ok(());
         }
-        let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), NAME, ".access-state.tmp")?;
+        let mut file =
+            NewFile::create(&*self.storage.vfs, &self.storage.exports.dir(), NAME, ".access-state.tmp")?;
         for chunk in self.engine.access_state() {
             file.write_all(&(chunk.len() as u32).to_le_bytes())?;
             file.write_all(&chunk)?;

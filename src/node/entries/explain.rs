@@ -69,7 +69,7 @@ impl Node {
                 since: None,
             });
         }
-        if self.is_memory_only() && !self.is_member_without_disk() {
+        if self.storage.is_memory_only() && !self.storage.is_member_without_disk() {
             return Ok(Explained {
                 state: State::NeverSeen,
                 text: NO_LOG.to_owned(),

@@ -3,6 +3,5 @@
 pub(crate) mod access_state;
 mod cold;
 pub(super) mod explain;
-pub(crate) mod import_mode;
 pub(crate) mod store;
 pub(crate) mod transaction;

@@ -14,13 +14,12 @@ use emberkeep_storage::{
     About, AckBarrier, Commit, Condition, Cursor, DeleteOutcome, Entry, ErrorKind, Expiry, Key, Level,
     Moment, Prepared, PutOutcome, ScanPage, UnixMillis, Value, Write, hit_keys,
 };
-
 use tokio::time::Instant;
 
 use crate::node::{
-    INLINE_MAX, Node, READY_WAIT,
+    Node, READY_WAIT,
+    blocking::{INLINE_MAX, run_blocking, run_for},
     error::{Error, Result},
-    run_blocking, run_for,
     time::expiry,
     traffic::HotKey,
 };
@@ -123,7 +122,7 @@ impl Node {
     /// `InvalidKey`, `KeyTooLarge`, `ValueTooLarge`, `InvalidArgument`.
     pub fn check(&self, put: &Put<'_>) -> Result<()> {
         page::check_media_type(put.content_type)?;
-        let write = Write { level: self.engine_level(put.level)?, ..put.write() };
+        let write = Write { level: self.storage.engine_level(put.level)?, ..put.write() };
         self.engine.check_write(put.key, &write).map_err(Error::from_engine)
     }
 
@@ -144,7 +143,7 @@ impl Node {
         if page::is_page(&put.value) {
             Box::pin(self.refuse_written_back(key)).await?;
         }
-        let (moment, level) = (self.engine.moment(), self.engine_level(put.level)?);
+        let (moment, level) = (self.engine.moment(), self.storage.engine_level(put.level)?);
         let expiry = expiry::resolved(put.expiry, moment.now())?;
         let bytes = put.key.len() + put.value.len();
         // Rare waits are boxed here and below: a future of more than 1 KiB needs an allocation that is not cached.
@@ -213,7 +212,7 @@ impl Node {
         condition: Condition<'_>,
         level: Option<Level>,
     ) -> Result<Option<Written>> {
-        let of_engine = self.engine_level(level)?;
+        let of_engine = self.storage.engine_level(level)?;
         let (outcome, seq, barrier) =
             self.submit(key.bytes.len(), || self.engine.delete(key, condition, of_engine)).await?;
         if outcome == DeleteOutcome::Deleted {
@@ -263,9 +262,9 @@ impl Node {
     ) -> Result<Commit<T>> {
         let mut give_up = None;
         loop {
-            self.room_for_retry(bytes).await?;
+            self.log.room_for_retry(bytes).await?;
             // The wait for a long write on a slow link does not count.
-            give_up.take_if(|_| self.is_replicating());
+            give_up.take_if(|_| self.log.is_replicating());
             let give_up = *give_up.get_or_insert_with(|| Instant::now() + READY_WAIT);
             match op() {
                 Err(error) if error.kind() == ErrorKind::Overloaded && Instant::now() < give_up => {}
@@ -282,14 +281,14 @@ impl Node {
 
     /// Adds a sample of the reads since the last call to the hot keys. Returns the sampled keys in the engine's format.
     pub(crate) fn sample_reads(&self) -> Vec<u8> {
-        let (keys, now) = (self.engine.take_hits(), self.monotonic());
+        let (keys, now) = (self.engine.take_hits(), self.storage.monotonic());
         hit_keys(&keys).for_each(|key| self.traffic.hot_keys.add(key.namespace, key.bytes, now));
         keys
     }
 
     /// The keys that were read most on this node in the last 10 to 20 seconds, the hottest first, and the size of the sample.
     pub fn hot_keys(&self) -> (Vec<HotKey>, u64) {
-        self.traffic.hot_keys.list(self.monotonic())
+        self.traffic.hot_keys.list(self.storage.monotonic())
     }
 
     /// Fetches the entries of keys that are about to be used.
@@ -316,7 +315,7 @@ impl Node {
     /// `InvalidArgument` for another namespace.
     pub fn any_of(&self, namespace: u16, barrier: &mut AckBarrier) -> Result<Option<Entry>> {
         // The clock is random enough for this.
-        let seed = self.clock.monotonic().as_nanos() as u64;
+        let seed = self.storage.clock.monotonic().as_nanos() as u64;
         let found = self.engine.any_of(namespace, seed).map_err(Error::from_engine)?;
         Ok(found.defer(barrier))
     }

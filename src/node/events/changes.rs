@@ -3,10 +3,7 @@
 //! They come from the log. So a client can resume at its last place, also on another node and after a crash of either side: no
 //! change is missing or repeated.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use emberkeep_storage::ChangeReader;
 pub use emberkeep_storage::{Change, ChangePlace, NewValue, What};
@@ -14,8 +11,8 @@ use tokio::{sync::Semaphore, time::timeout};
 
 use crate::node::{
     AckBarrier, DATABASES, Level, Node,
+    blocking::run_blocking,
     error::{Code, Error, Result},
-    run_blocking,
 };
 
 /// Bytes of the log per read.
@@ -66,11 +63,6 @@ impl Node {
         let reader =
             run_blocking(move || engine.read_changes(database, after).map_err(Error::from_engine)).await?;
         Ok(Changes { reader: Some(reader), watched, reads: self.log_reads.clone() })
-    }
-
-    /// Whether this node is shutting down, so that clients must continue on another node.
-    pub fn is_closing(&self) -> bool {
-        self.closing.load(Ordering::Relaxed)
     }
 }
 

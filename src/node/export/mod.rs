@@ -17,7 +17,6 @@ pub(super) mod file;
 mod json;
 mod line;
 mod load;
-mod notes;
 mod part;
 mod stream;
 

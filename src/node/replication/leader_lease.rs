@@ -11,9 +11,10 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_storage::Lsn;
 use tokio::sync::watch;
 
-use crate::node::{Lsn, Node};
+use super::ReplicatedLog;
 
 /// Whether this member is the primary, and until when no other can be elected.
 #[derive(Debug)]
@@ -121,16 +122,16 @@ impl LeaderLease {
     }
 }
 
-impl Node {
+impl ReplicatedLog {
     /// Whether requests that have arrived may run: this node has a valid lease, or does not answer as the primary of a set.
-    pub(crate) fn has_lease(&self) -> bool {
+    pub fn has_lease(&self) -> bool {
         let leader_lease = self.replication.leader_lease();
-        !leader_lease.is_running() || leader_lease.covers(self.monotonic())
+        !leader_lease.is_running() || leader_lease.covers(self.storage.monotonic())
     }
 
     /// Waits until the requests that have arrived may run: a quorum has confirmed this primary, or it has stepped down.
-    pub(crate) async fn wait_for_lease(&self) {
-        let (leader_lease, arrived) = (self.replication.leader_lease(), self.monotonic());
+    pub async fn wait_for_lease(&self) {
+        let (leader_lease, arrived) = (self.replication.leader_lease(), self.storage.monotonic());
         // The sender lives in the node.
         leader_lease
             .changed
@@ -143,29 +144,29 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+    use emberkeep_storage::Role;
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::node::Role;
 
     #[tokio::test]
     async fn a_primary_waits_for_a_lease_of_its_own_term_or_for_its_end() {
-        let node = Node::simulated();
+        let log = ReplicatedLog::simulated();
         let (leader_lease, later) =
-            (node.replication.leader_lease(), node.monotonic() + Duration::from_secs(1));
-        assert!(node.has_lease(), "it is in no set");
+            (log.replication.leader_lease(), log.storage.monotonic() + Duration::from_secs(1));
+        assert!(log.has_lease(), "it is in no set");
         for ends in [false, true] {
             leader_lease.begin();
-            let mut waiting = Box::pin(node.wait_for_lease());
-            leader_lease.renew(node.monotonic());
-            assert!(!node.has_lease() && (&mut waiting).now_or_never().is_none());
+            let mut waiting = Box::pin(log.wait_for_lease());
+            leader_lease.renew(log.storage.monotonic());
+            assert!(!log.has_lease() && (&mut waiting).now_or_never().is_none());
             if ends {
                 leader_lease.end()
             } else {
                 leader_lease.renew(later)
             }
-            assert!(node.has_lease() && waiting.now_or_never().is_some());
-            assert_eq!(node.role(), if ends { Role::Replica } else { Role::Primary });
+            assert!(log.has_lease() && waiting.now_or_never().is_some());
+            assert_eq!(log.role(), if ends { Role::Replica } else { Role::Primary });
             leader_lease.end();
         }
         assert_eq!(leader_lease.ended(), 2);

@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::node::Node;
+use super::ReplicatedLog;
 
 /// After this time a read takes the member's own copy.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(1);
@@ -71,19 +71,19 @@ impl ReadIndex {
     }
 }
 
-impl Node {
+impl ReplicatedLog {
     /// Whether this node may lack an acknowledged write.
-    pub(crate) fn may_be_stale(&self) -> bool {
+    pub fn may_be_stale(&self) -> bool {
         !self.has_lease() || self.role() == Role::Replica
     }
 
     /// Whether a read without a level must first [catch up](Self::catch_up).
-    pub(crate) fn must_catch_up(&self) -> bool {
+    pub fn must_catch_up(&self) -> bool {
         self.is_member() && self.replication.read_index.is_on() && self.may_be_stale()
     }
 
     /// Waits until this member has every write that was acknowledged before the call. False if that is not known in time.
-    pub(crate) async fn catch_up(&self) -> bool {
+    pub async fn catch_up(&self) -> bool {
         let caught_up = async {
             if self.commit_position().await.is_some() {
                 return Some(());
@@ -101,13 +101,13 @@ impl Node {
     }
 
     /// On the primary: an LSN that covers every write that any node has acknowledged before the call.
-    pub(crate) async fn commit_position(&self) -> Option<Lsn> {
+    pub async fn commit_position(&self) -> Option<Lsn> {
         let lease = self.replication.leader_lease();
         let step_downs = lease.ended();
         (self.role() == Role::Primary).then_some(())?;
         self.wait_for_lease().await;
-        let stats = self.engine.stats();
-        let acknowledges_early = lease.allows_one() || self.settings().allow_downgrade;
+        let stats = self.storage.engine.stats();
+        let acknowledges_early = lease.allows_one() || self.storage.settings().allow_downgrade;
         (lease.ended() == step_downs).then_some(if acknowledges_early {
             stats.appended
         } else {

@@ -8,8 +8,8 @@ use std::{
 use emberkeep_storage::{Lsn, Role};
 use tokio::time::timeout;
 
-use super::{Advertised, Replication};
-use crate::{node::Node, sync::MutexGuard};
+use super::{Advertised, ReplicatedLog, Replication};
+use crate::sync::MutexGuard;
 
 /// Polling interval for the replicas that have a write.
 const CONFIRMED_POLL: Duration = Duration::from_millis(10);
@@ -87,12 +87,12 @@ impl Replication {
     }
 }
 
-impl Node {
+impl ReplicatedLog {
     /// The replicas that are connected, and the other members of the replica set that this node leads.
     pub fn replicas(&self) -> Vec<Replica> {
-        let (now, log_bytes) = (self.clock.monotonic(), self.engine.stats().log_bytes);
+        let (now, log_bytes) = (self.storage.clock.monotonic(), self.storage.engine.stats().log_bytes);
         let view = |replica: &Connected| {
-            let behind_frames = self.engine.frames_behind(replica.lsn);
+            let behind_frames = self.storage.engine.frames_behind(replica.lsn);
             let is_current = behind_frames == 0;
             Replica {
                 at: replica.at.clone(),
@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// [`replicas`](Self::replicas) without silent and remote members. Redisson waits for as many replicas as `INFO` lists.
-    pub(crate) fn answering_replicas(&self) -> Vec<Replica> {
+    pub fn answering_replicas(&self) -> Vec<Replica> {
         let (mut replicas, view, set) = (self.replicas(), self.set_view(), self.replication.set());
         replicas.retain(|replica| set.silent.iter().all(|id| set.members.get(id) != Some(&replica.at)));
         replicas.retain(|replica| {
@@ -122,13 +122,7 @@ impl Node {
 
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
     /// number.
-    pub(crate) fn replica_joined(
-        &self,
-        at: Advertised,
-        lsn: Lsn,
-        missing_bytes: u64,
-        format_max: u16,
-    ) -> u64 {
+    pub fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64, format_max: u16) -> u64 {
         let mut replicas = self.replication.replicas();
         // This replica may have an older connection, whose end was not noticed. It must not count as a second replica.
         replicas.connected.retain(|_, known| known.at.http != at.http);
@@ -139,7 +133,7 @@ impl Node {
             format_max,
             lsn,
             missing_bytes,
-            log_bytes: self.engine.stats().log_bytes,
+            log_bytes: self.storage.engine.stats().log_bytes,
             taken_bytes: 0,
             current_at: None,
             announced: VecDeque::new(),
@@ -149,15 +143,15 @@ impl Node {
     }
 
     /// The connected replicas that cannot read this format version, each as a part of an error.
-    pub(crate) fn old_replicas(&self, version: u16) -> Vec<String> {
+    pub fn old_replicas(&self, version: u16) -> Vec<String> {
         let replicas = self.replication.replicas();
         let old = replicas.connected.values().filter(|replica| replica.format_max < version);
         old.map(|replica| format!("the replica {} runs an earlier release", replica.at.http)).collect()
     }
 
     /// Records that this node has announced everything up to `lsn` to a replica.
-    pub(crate) fn announced_to_replica(&self, id: u64, lsn: Lsn) {
-        let now = self.clock.monotonic();
+    pub fn announced_to_replica(&self, id: u64, lsn: Lsn) {
+        let now = self.storage.clock.monotonic();
         if let Some(replica) = self.replication.replicas().connected.get_mut(&id)
             && replica.announced.len() < ANNOUNCED_MAX
         {
@@ -166,8 +160,8 @@ impl Node {
     }
 
     /// Records that a replica has everything up to `lsn` on its disk, and has received `bytes` of frames on this connection.
-    pub(crate) fn replica_confirmed(&self, id: u64, lsn: Lsn, bytes: u64) {
-        let stats = self.engine.stats();
+    pub fn replica_confirmed(&self, id: u64, lsn: Lsn, bytes: u64) {
+        let stats = self.storage.engine.stats();
         // It cannot have more than there is.
         let (lsn, log_bytes) = (lsn.min(stats.durable), stats.log_bytes);
         if let Some(replica) = self.replication.replicas().connected.get_mut(&id) {
@@ -187,12 +181,12 @@ impl Node {
             self.replication.replicas().connected.values().filter(|replica| replica.lsn >= lsn).count();
         let members = self.replication.set().replicas.iter().filter(|replica| replica.lsn >= lsn).count();
         // The durable log of a primary is on a majority of the disks. The positions of the members are updated only now and then.
-        let is_there = self.role() == Role::Primary && self.engine.stats().durable >= lsn;
+        let is_there = self.role() == Role::Primary && self.storage.engine.stats().durable >= lsn;
         let most = if is_there { self.replication.acks().0 - 1 } else { 0 };
         connected + members.max(most)
     }
 
-    /// Waits until `count` replicas have everything up to `lsn` on their disks, or `within` has passed. Returns how many have it.
+    /// Waits until `count` replicas have everything up to `lsn` on their disks, or `within` has passed.
     pub async fn wait_for_replicas(&self, lsn: Lsn, count: usize, within: Option<Duration>) -> usize {
         let confirmed = || self.replicas_with(lsn);
         let mut changes = self.replication.confirmed.subscribe();
@@ -222,16 +216,16 @@ mod tests {
 
     #[test]
     fn a_replica_counts_once_even_if_its_dead_connection_is_still_there() {
-        let node = Node::simulated();
+        let log = ReplicatedLog::simulated();
         let at = |text: &str| Advertised { http: text.parse().unwrap(), resp: None };
-        let dead = node.replica_joined(at("b:1"), Lsn(0), 0, 1);
-        let alive = node.replica_joined(at("b:1"), Lsn(0), 0, 1);
-        assert_eq!(node.replicas_with(Lsn(0)), 1);
-        node.replica_joined(at("c:1"), Lsn(0), 0, 1);
-        node.replica_confirmed(alive, Lsn(1), 10);
+        let dead = log.replica_joined(at("b:1"), Lsn(0), 0, 1);
+        let alive = log.replica_joined(at("b:1"), Lsn(0), 0, 1);
+        assert_eq!(log.replicas_with(Lsn(0)), 1);
+        log.replica_joined(at("c:1"), Lsn(0), 0, 1);
+        log.replica_confirmed(alive, Lsn(1), 10);
         // Reports of the dead connection have no effect.
-        node.replica_confirmed(dead, Lsn(2), 10);
-        node.replication().leave(dead);
-        assert_eq!([0, 1, 2].map(|lsn| node.replicas_with(Lsn(lsn))), [2, 1, 0]);
+        log.replica_confirmed(dead, Lsn(2), 10);
+        log.replication.leave(dead);
+        assert_eq!([0, 1, 2].map(|lsn| log.replicas_with(Lsn(lsn))), [2, 1, 0]);
     }
 }

@@ -6,11 +6,11 @@ use emberkeep_client::Address;
 use emberkeep_storage::{Lsn, Role, UnixMillis};
 use tokio::{sync::watch, time::timeout};
 
-use super::{Advertised, REMOVED, Replication};
+use super::{Advertised, REMOVED, ReplicatedLog, Replication};
 use crate::{
     node::{
-        Node, Status,
         error::{Code, Error, Result},
+        report::{Check, Status},
     },
     sync::MutexGuard,
 };
@@ -193,13 +193,15 @@ impl Replication {
     }
 }
 
-impl Node {
+impl ReplicatedLog {
     /// The health check of a replica: whether it follows its primary. Also warns a primary that is not the only one.
-    pub(in crate::node) fn following(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn following(&self) -> Option<Check> {
         if self.was_removed() {
             return Some(("primary", Status::Warn, REMOVED.to_owned()));
         }
-        if let Some(why) = self.replication.rival(self.monotonic()).filter(|_| self.role() == Role::Primary) {
+        if let Some(why) =
+            self.replication.rival(self.storage.monotonic()).filter(|_| self.role() == Role::Primary)
+        {
             let what = format!("another server takes writes for the same data: {why}");
             return Some(("primary", Status::Warn, what));
         }
@@ -221,24 +223,13 @@ impl Node {
         Some(("primary", condition, text))
     }
 
-    /// Waits while this node's replica set elects a primary, so that a failover only delays requests. Gives up after some
-    /// seconds.
+    /// Waits while this node's replica set elects a primary, so that a failover only delays requests.
     pub async fn wait_for_election(&self) {
         let is_over = || !self.is_member() || self.role() == Role::Primary || self.upstream().is_some();
-        let deadline = self.clock.monotonic() + ELECTION_MAX;
-        while !is_over() && !self.set_view().lacks_quorum && self.clock.monotonic() < deadline {
+        let deadline = self.storage.clock.monotonic() + ELECTION_MAX;
+        while !is_over() && !self.set_view().lacks_quorum && self.storage.clock.monotonic() < deadline {
             tokio::time::sleep(ELECTION_POLL).await;
         }
-    }
-
-    /// Why this node has no primary to forward a request to.
-    pub(crate) fn no_primary(&self) -> Error {
-        let what = match (&self.set_view().trouble, self.placement()) {
-            (Some(trouble), Some(placement)) => format!("in replica set {}: {}", placement.own, trouble.why),
-            (Some(trouble), None) => trouble.why.clone(),
-            (None, _) => "this node is a replica, and its primary is not known".to_owned(),
-        };
-        Error::new(Code::ReadOnly, what)
     }
 
     /// Waits until a node other than `primary` takes the writes.
@@ -259,26 +250,25 @@ impl Node {
         self.replication.upstream().clone()
     }
 
-    /// How old the data of this node can be: the time since it was last up to date with its primary. `None` on a primary. If it
-    /// has not heard from its primary since the start, this is the age of its last change. [`AGE_UNKNOWN`] without data, and if it
-    /// does not follow its primary, which may have changed anything since their histories parted.
+    /// How old the data of this node can be: the time since it was last up to date with its primary.
     pub fn staleness(&self) -> Option<Duration> {
         if self.role() == Role::Primary {
             return None;
         }
         let upstream = self.replication.upstream();
-        let (last, link) = (self.engine.last_frame_at(), upstream.as_ref().map(|upstream| &upstream.link));
+        let (last, link) =
+            (self.storage.engine.last_frame_at(), upstream.as_ref().map(|upstream| &upstream.link));
         Some(match upstream.as_ref().and_then(|upstream| upstream.current_at) {
             _ if matches!(link, Some(Link::Refused(_) | Link::OtherData(_))) => AGE_UNKNOWN,
-            Some(at) => self.clock.monotonic().saturating_sub(at),
+            Some(at) => self.storage.clock.monotonic().saturating_sub(at),
             None if last == UnixMillis(0) => AGE_UNKNOWN,
-            None => self.engine.now().since(last),
+            None => self.storage.engine.now().since(last),
         })
     }
 
     /// Waits until this member has a write that it has forwarded, so that its client reads it here. If that takes too long, this
     /// node serves no reads until it has it.
-    pub(crate) async fn wait_for_forwarded(&self, lsn: Lsn) {
+    pub async fn wait_for_forwarded(&self, lsn: Lsn) {
         let mut applied = self.replication.applied.subscribe();
         let reached = applied.wait_for(|applied| *applied >= lsn || self.role() == Role::Primary);
         if self.lacks_forwarded() || timeout(FORWARDED_WAIT, reached).await.is_err() {
@@ -292,10 +282,6 @@ impl Node {
     }
 
     /// Waits until this node has the frame `seq`, which a client has seen on another node, so that it reads its own write.
-    ///
-    /// # Errors
-    /// `Behind` if that takes longer than `within`; `LostWrite` if the frame is not in the history of this node and
-    /// never will be.
     pub async fn wait_for_seq(&self, seq: u64, within: Duration) -> Result<()> {
         let lsn = Lsn(seq);
         if lsn == Lsn::ZERO {
@@ -310,7 +296,7 @@ impl Node {
                 return Err(Error::new(Code::Behind, format!("{what}, min_seq={seq}")));
             }
         }
-        if self.engine.has_frame(lsn) {
+        if self.storage.engine.has_frame(lsn) {
             return Ok(());
         }
         let what = "that write is not in the history of this data: it was lost in a promotion, or the data was restored or replaced";

@@ -8,8 +8,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::Replication;
-use crate::node::{Node, Status, operations::Operation, status::set_state::SetState, time::skew::Skew};
+use super::{ReplicatedLog, Replication};
+use crate::node::{
+    report::{Status, operations::Operation, set_state::SetState},
+    time::skew::Skew,
+};
 
 /// Why writes cannot commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,13 +76,13 @@ impl Replication {
     }
 }
 
-impl Node {
-    pub(crate) fn set_view(&self) -> Arc<SetView> {
+impl ReplicatedLog {
+    pub fn set_view(&self) -> Arc<SetView> {
         self.replication.view.read().clone()
     }
 
     /// Whether writes wait for a long one that is still being replicated.
-    pub(crate) fn is_replicating(&self) -> bool {
+    pub fn is_replicating(&self) -> bool {
         self.set_view().trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Transfer)
     }
 }

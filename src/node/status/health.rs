@@ -9,7 +9,12 @@ use std::{
 use emberkeep_storage::{AckBarrier, Eviction, Level, Role, ScrubStats, Stats};
 use tokio::time::{sleep, timeout};
 
-use crate::node::{Node, error::Code, replication::Link};
+use super::HealthMonitor;
+use crate::node::{
+    error::Code,
+    replication::Link,
+    report::{Check, Status},
+};
 
 /// A disk that completes no write for this long hangs.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
@@ -17,17 +22,6 @@ const CHECK_DISK_EVERY: Duration = Duration::from_secs(2);
 
 fn hung_disk() -> String {
     format!("the disk has not completed a write for over {} s", HUNG_AFTER.as_secs())
-}
-
-/// The state of a node, or of a part of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// Everything works.
-    Ok,
-    /// It works, but needs the attention of an operator.
-    Warn,
-    /// It does not work.
-    Fail,
 }
 
 /// The health of a node.
@@ -39,17 +33,17 @@ pub struct Health {
     pub checks: Vec<(&'static str, Status, String)>,
 }
 
-impl Node {
+impl HealthMonitor {
     /// Runs all health checks.
     pub fn health(&self) -> Health {
-        let stats = self.stats();
-        let keeps_log = !self.is_memory_only();
+        let stats = self.storage.stats();
+        let keeps_log = !self.storage.is_memory_only();
         let log = match &stats.halted {
             Some(cause) => ("log", Status::Fail, format!("stopped, restart to recover: {cause}")),
             None if !keeps_log => ("log", Status::Ok, "off: nothing survives this process".to_owned()),
             None => ("log", Status::Ok, "writing".to_owned()),
         };
-        let view = self.set_view();
+        let view = self.log.set_view();
         let disk = match &view.disk {
             Some(problem) => ("disk", Status::Warn, format!("the disk {problem}")),
             None if self.is_disk_hung.load(Ordering::Relaxed) => ("disk", Status::Warn, hung_disk()),
@@ -62,10 +56,10 @@ impl Node {
             true => ("serving", Status::Fail, "shutting down".to_owned()),
             false => ("serving", Status::Ok, "yes".to_owned()),
         };
-        let restart = self.engine.restart();
+        let restart = self.storage.engine.restart();
         let behind = format!("log_bytes_behind={} due_at={}", restart.log_bytes, restart.due_at_log_bytes);
         let snapshot = match restart.snapshot_overdue() {
-            is_overdue if let Some(why) = self.engine.checkpoint_failure() => {
+            is_overdue if let Some(why) = self.storage.engine.checkpoint_failure() => {
                 let overdue = if is_overdue { "overdue, " } else { "" };
                 (
                     "snapshot",
@@ -73,7 +67,7 @@ impl Node {
                     format!("{overdue}the last one failed, the log is kept: {why}, {behind}"),
                 )
             }
-            true if self.engine.is_checkpointing() => {
+            true if self.storage.engine.is_checkpointing() => {
                 ("snapshot", Status::Warn, format!("overdue, one is being taken, {behind}"))
             }
             true => ("snapshot", Status::Warn, format!("overdue: no snapshot succeeded, {behind}")),
@@ -84,25 +78,25 @@ impl Node {
         checks.extend(self.stuck_thread().map(|why| ("threads", Status::Fail, why)));
         checks.extend(self.memory_check(&stats));
         checks.extend(self.tier_check());
-        checks.extend(self.clock_check());
-        checks.extend(self.following());
+        checks.extend(self.config.clock_check());
+        checks.extend(self.log.following());
         checks.extend(view.checks());
-        checks.extend(self.cluster_check());
-        checks.extend(self.flags_check());
-        checks.extend(self.users_check());
-        checks.extend(self.import_check());
+        checks.extend(self.topology.cluster_check());
+        checks.extend(self.live.flags_check());
+        checks.extend(self.access.users_check());
+        checks.extend(self.import_mode.import_check());
         checks.extend(self.dump_check());
         let status = checks.iter().map(|check| check.1).max_by_key(|c| *c as u8).unwrap_or(Status::Ok);
         Health { status, checks }
     }
 
     /// Notices a hung disk outside a replica set, whose members time their own writes. Never returns.
-    pub(crate) async fn watch_disk(self: Arc<Self>) {
+    pub async fn watch_disk(self: Arc<Self>) {
         loop {
             sleep(CHECK_DISK_EVERY).await;
             // It requests no sync that the mode would not make.
-            let level = if self.commit_level() == Level::Disk { Level::Disk } else { Level::Os };
-            let mut written = pin!(self.wait_for(AckBarrier::new(self.stats().appended, level)));
+            let level = if self.storage.commit_level() == Level::Disk { Level::Disk } else { Level::Os };
+            let mut written = pin!(self.log.wait_for(AckBarrier::new(self.storage.stats().appended, level)));
             if timeout(HUNG_AFTER, &mut written).await.is_err() {
                 tracing::warn!("{}", hung_disk());
                 self.is_disk_hung.store(true, Ordering::Relaxed);
@@ -114,34 +108,32 @@ impl Node {
     }
 
     /// Bytes of the entries that the eviction policy never removes.
-    pub(crate) fn unevictable_bytes(&self, stats: &Stats) -> u64 {
-        match self.eviction() {
+    pub fn unevictable_bytes(&self, stats: &Stats) -> u64 {
+        match self.storage.eviction() {
             Eviction::NoEviction => stats.bytes.saturating_sub(stats.tombstone_bytes),
-            _ => self.engine.protected_bytes(),
+            _ => self.storage.engine.protected_bytes(),
         }
     }
 
     /// Warns when those entries take nine tenths of the limit.
-    fn memory_check(&self, stats: &Stats) -> Option<(&'static str, Status, String)> {
+    fn memory_check(&self, stats: &Stats) -> Option<Check> {
         let max = stats.max_bytes?;
         let is_much = |bytes: &u64| *bytes > max / 10 * 9;
         let bytes = is_much(&stats.bytes).then(|| self.unevictable_bytes(stats)).filter(is_much)?;
         let what = "nearly full of entries that the eviction policy keeps: writes are refused at the limit";
         Some(("memory", Status::Warn, format!("{what}, bytes={bytes} max={max}")))
     }
-}
 
-impl Node {
     /// Whether this node can serve clients, and if not, why.
     pub fn readiness(&self) -> Readiness {
-        let link = self.upstream().map(|upstream| upstream.link);
+        let link = self.log.upstream().map(|upstream| upstream.link);
         let follows = !matches!(link, Some(Link::Copying(..) | Link::Refused(_) | Link::OtherData(_)))
-            && !self.is_incomplete()
-            && !self.is_catching_up()
-            && !self.was_removed()
-            && (!self.is_detached() || self.role() == Role::Primary);
+            && !self.log.is_incomplete()
+            && !self.log.is_catching_up()
+            && !self.log.was_removed()
+            && (!self.topology.is_detached() || self.log.role() == Role::Primary);
         let mut readiness = readiness(self.health(), follows);
-        if let Some(why) = &self.set_view().unready {
+        if let Some(why) = &self.log.set_view().unready {
             readiness.refusal.get_or_insert(Code::Behind);
             readiness.checks.retain(|(name, ..)| *name != "writes");
             readiness.checks.insert(0, ("writes", false, why.clone()));
@@ -207,16 +199,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_warns_while_a_write_does_not_reach_its_disk() {
-        let node = Arc::new(Node::simulated());
-        tokio::spawn(node.clone().watch_disk());
+        let monitor = HealthMonitor::simulated();
+        tokio::spawn(monitor.clone().watch_disk());
         let warns = async || {
             sleep(2 * HUNG_AFTER).await;
-            node.health().checks.contains(&("disk", Status::Warn, hung_disk()))
+            monitor.health().checks.contains(&("disk", Status::Warn, hung_disk()))
         };
         assert!(!warns().await);
-        drop(node.engine.put("key", emberkeep_storage::Write::new(b"v")).unwrap());
+        drop(monitor.storage.engine.put("key", emberkeep_storage::Write::new(b"v")).unwrap());
         assert!(warns().await);
-        node.engine.step().unwrap();
+        monitor.storage.engine.step().unwrap();
         assert!(!warns().await);
     }
 

@@ -6,27 +6,28 @@ use std::time::Duration;
 
 use emberkeep_storage::UnixMillis;
 
+use super::HealthMonitor;
 use crate::node::{
-    Node, Status,
     error::{Code, Error, Result},
+    report::{Check, Status},
 };
 
 const NAME: &str = ".last-backup";
 
-impl Node {
+impl HealthMonitor {
     /// Records why the last save of the dump file for backup scripts has failed, or that it has not.
-    pub(crate) fn report_dump(&self, failure: Option<String>) {
+    pub fn report_dump(&self, failure: Option<String>) {
         *self.dump_failure.lock() = failure;
     }
 
-    pub(in crate::node) fn dump_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn dump_check(&self) -> Option<Check> {
         let failure = self.dump_failure.lock().clone();
         failure.map(|why| ("dump", Status::Warn, why))
     }
 
     /// The moment that the last complete backup holds.
-    pub(crate) fn last_backup(&self) -> Option<UnixMillis> {
-        let read = || self.read_note(NAME).ok()??.trim().parse().ok().map(UnixMillis);
+    pub fn last_backup(&self) -> Option<UnixMillis> {
+        let read = || self.storage.read_note(NAME).ok()??.trim().parse().ok().map(UnixMillis);
         *self.last_backup.lock().get_or_insert_with(read)
     }
 
@@ -34,10 +35,11 @@ impl Node {
     ///
     /// # Errors
     /// `Io`: it is known until the next restart only.
-    pub(crate) fn note_backup(&self, age: Duration) -> Result<()> {
-        let at = UnixMillis(self.clock.wall().0.saturating_sub(age.as_millis() as u64));
+    pub fn note_backup(&self, age: Duration) -> Result<()> {
+        let at = UnixMillis(self.storage.clock.wall().0.saturating_sub(age.as_millis() as u64));
         *self.last_backup.lock() = Some(Some(at));
-        self.write_note(NAME, &format!("{}\n", at.0))
+        self.storage
+            .write_note(NAME, &format!("{}\n", at.0))
             .map_err(|e| Error::new(Code::Io, format!("cannot store the time of the backup: {e}")))
     }
 }

@@ -1,10 +1,86 @@
-//! The reports of the node on its own condition.
+//! Combines the reports of all parts into the health of the node, and the verdict on its cluster.
 
-pub(crate) mod finding;
 pub(super) mod health;
 mod last_backup;
-pub(crate) mod operations;
-pub(crate) mod set_state;
+pub(super) mod load;
+mod set_state;
 mod tier;
 pub(crate) mod verdict;
-pub(super) mod watchdog;
+mod watchdog;
+mod zone_findings;
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
+
+use emberkeep_storage::UnixMillis;
+
+use self::watchdog::Watchdog;
+use crate::{
+    node::{
+        access::Access, configuration::ConfigStore, import_mode::ImportMode, replication::ReplicatedLog,
+        report::operations::Operations, settings::LiveSettings, storage::Storage, topology::Topology,
+    },
+    sync::Mutex,
+};
+
+/// Judges whether a node works.
+pub(crate) struct HealthMonitor {
+    import_mode: Arc<ImportMode>,
+    storage: Arc<Storage>,
+    log: Arc<ReplicatedLog>,
+    config: Arc<ConfigStore>,
+    topology: Arc<Topology>,
+    access: Arc<Access>,
+    live: Arc<LiveSettings>,
+    pub operations: Operations,
+    watchdog: Watchdog,
+    closing: AtomicBool,
+    is_disk_hung: AtomicBool,
+    certificate_expiry: OnceLock<Box<dyn Fn() -> Option<u64> + Send + Sync>>,
+    /// `None` until it is read from its file.
+    last_backup: Mutex<Option<Option<UnixMillis>>>,
+    dump_failure: Mutex<Option<String>>,
+}
+
+impl HealthMonitor {
+    pub(super) fn new(live: &Arc<LiveSettings>, import_mode: &Arc<ImportMode>) -> Arc<HealthMonitor> {
+        Arc::new(HealthMonitor {
+            import_mode: import_mode.clone(),
+            storage: live.storage.clone(),
+            log: live.log.clone(),
+            config: live.config.clone(),
+            topology: live.topology.clone(),
+            access: live.access.clone(),
+            live: live.clone(),
+            operations: Default::default(),
+            watchdog: Default::default(),
+            closing: Default::default(),
+            is_disk_hung: Default::default(),
+            certificate_expiry: Default::default(),
+            last_backup: Default::default(),
+            dump_failure: Default::default(),
+        })
+    }
+
+    /// Whether this node is shutting down, so that clients must continue on another node.
+    pub fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Relaxed)
+    }
+
+    /// Sets the source of [`certificate_expiry`](Self::certificate_expiry), once.
+    pub fn on_certificate_expiry(&self, read: impl Fn() -> Option<u64> + Send + Sync + 'static) {
+        self.certificate_expiry.get_or_init(|| Box::new(read));
+    }
+
+    /// When the TLS certificate of this node expires, in seconds since 1970.
+    pub fn certificate_expiry(&self) -> Option<u64> {
+        self.certificate_expiry.get()?()
+    }
+
+    /// Makes [`health`](Self::health) report the shutdown.
+    pub fn announce_shutdown(&self) {
+        self.closing.store(true, Ordering::Relaxed);
+    }
+}

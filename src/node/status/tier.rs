@@ -1,52 +1,20 @@
-//! The state of the tier, for statistics, health and the verdict.
+//! The state of the tier, for health and the verdict.
 
 use emberkeep_storage::TierStats;
 
-use super::{
+use super::HealthMonitor;
+use crate::node::report::{
+    Check, Status,
     finding::{
         Finding,
         Severity::{Bad, Warn},
     },
     set_state::SetState,
 };
-use crate::node::{Node, Stats, Status};
 
-impl Node {
-    /// `None` without a tier.
-    pub(crate) fn tier_stats(&self) -> Option<TierStats> {
-        self.engine.tier_stats()
-    }
-
-    /// The bytes of the entries that are in memory.
-    pub(crate) fn resident_bytes(&self, stats: &Stats) -> u64 {
-        self.tier_stats()
-            .map_or(stats.bytes.saturating_sub(stats.tombstone_bytes), |tier| tier.resident_bytes)
-    }
-
-    /// The figures of the tier by their names in `INFO` and `/v1/stats`.
-    pub(crate) fn tier_figures(&self) -> Option<[(&'static str, u64); 10]> {
-        let tier = self.tier_stats()?;
-        let times = &tier.read_times;
-        // Above the last bucket, its bound is the best that is known.
-        let p99 = times
-            .quantile(0.99)
-            .or_else(|| times.buckets().last().filter(|_| times.count() > 0).map(|(bound, _)| bound));
-        Some([
-            ("max_resident_bytes", tier.max_resident),
-            ("resident_bytes", tier.resident_bytes),
-            ("unspillable_bytes", tier.unspillable_bytes),
-            ("max_unspillable_bytes", tier.unspillable_max),
-            ("cold_bytes", tier.cold_bytes),
-            ("file_bytes", tier.file_bytes),
-            ("written_bytes", tier.written_bytes),
-            ("cold_reads", times.count()),
-            ("cold_read_mean_us", times.sum.checked_div(times.count()).unwrap_or(0) / 1000),
-            ("cold_read_p99_us", p99.unwrap_or(0) / 1000),
-        ])
-    }
-
-    pub(super) fn tier_check(&self) -> Option<(&'static str, Status, String)> {
-        let tier = self.tier_stats()?;
+impl HealthMonitor {
+    pub(super) fn tier_check(&self) -> Option<Check> {
+        let tier = self.storage.tier_stats()?;
         let TierStats { unspillable_bytes: bytes, unspillable_max, .. } = tier;
         let (status, text) = match &tier.problem {
             Some(problem) => (Status::Warn, problem.to_string()),
@@ -64,7 +32,7 @@ impl Node {
 
     /// Adds the memory of the tier, and notes it if the tier keeps this primary from reading or writing.
     pub(super) fn judge_tier(&self, state: &mut SetState) {
-        let Some(tier) = self.tier_stats() else { return };
+        let Some(tier) = self.storage.tier_stats() else { return };
         let kept = if state.memory.never_evicts { tier.unspillable_bytes } else { tier.protected_bytes };
         state.memory.kept_resident = Some((kept, tier.unspillable_max));
         state.findings.extend(startup_refusal(&tier).map(|why| {

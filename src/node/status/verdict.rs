@@ -6,18 +6,19 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use emberkeep_storage::Role;
 use serde::{Deserialize, Serialize};
 
-use super::{
+use super::{HealthMonitor, health::Health};
+use crate::node::report::{
+    Status,
     finding::{
         Finding,
         Severity::{self, Bad, Note, Warn},
     },
-    health::{Health, Status},
     operations::Operation,
     set_state::{Guarantee, SetState},
 };
-use crate::node::{Node, Role};
 
 /// How often the verdict is checked for the log. A finding is logged when two checks in a row have it, so a failover is not.
 const LOG_EVERY: Duration = Duration::from_secs(1);
@@ -51,17 +52,17 @@ impl fmt::Display for Verdict {
     }
 }
 
-impl Node {
-    pub(crate) fn verdict(&self) -> Verdict {
+impl HealthMonitor {
+    pub fn verdict(&self) -> Verdict {
         self.verdict_with(&self.health())
     }
 
     /// The verdict, for a caller that has run the health checks.
-    pub(crate) fn verdict_with(&self, health: &Health) -> Verdict {
+    pub fn verdict_with(&self, health: &Health) -> Verdict {
         let SetState { mut reads, mut writes, mut guarantee, mut survives_failures, mut findings, .. } =
             self.set_state();
         let (is_set_explained, mut weakest) = (findings.iter().any(|finding| finding.level >= Warn), None);
-        let others = self.other_sets();
+        let others = self.topology.other_sets();
         findings.extend(self.zone_findings());
         findings.extend(self.of_new_set());
         for (number, state) in &others {
@@ -87,7 +88,7 @@ impl Node {
             health.checks.iter().filter(|(name, status, _)| *status != Status::Ok && !is_explained(name));
         findings.extend(failed.map(|(name, status, text)| of_check(name, *status, text)));
         if writes || findings.is_empty() {
-            let has_copies = self.is_member()
+            let has_copies = self.log.is_member()
                 || others
                     .iter()
                     .any(|(_, state)| state.as_ref().is_some_and(|state| state.guarantee > guarantee));
@@ -105,7 +106,7 @@ impl Node {
 
     /// For a set that has no slots yet, and cannot take them.
     fn of_new_set(&self) -> Option<Finding> {
-        let (placement, answers) = (self.placement()?, self.survey.answers());
+        let (placement, answers) = (self.topology.placement()?, self.topology.survey.answers());
         let mut new = placement.map.sets.iter().filter(|(_, set)| set.weight > 0 && set.slots.is_empty());
         new.find_map(|(number, _)| {
             let state = answers.get(&Some(*number)).filter(|state| state.reads && !state.writes)?;
@@ -118,9 +119,9 @@ impl Node {
     }
 
     fn all_is_well(&self, guarantee: Guarantee, is_only_set: bool) -> Finding {
-        let (disks, nodes) = self.replication.acks();
+        let (disks, nodes) = self.log.replication.acks();
         let place = match guarantee {
-            _ if self.role() == Role::Replica && !self.is_member() => {
+            _ if self.log.role() == Role::Replica && !self.log.is_member() => {
                 let sentence =
                     "Safe: this replica follows its primary, and has a copy of the data on its own disk.";
                 return Finding::new(Severity::Ok, sentence);
@@ -133,7 +134,7 @@ impl Node {
     }
 
     /// Logs each warning of the verdict when it begins, and the end of the last one. Never returns.
-    pub(crate) async fn log_verdicts(self: Arc<Self>) {
+    pub async fn log_verdicts(self: Arc<Self>) {
         let (mut before, mut logged) = (Vec::new(), Vec::new());
         loop {
             tokio::time::sleep(LOG_EVERY).await;

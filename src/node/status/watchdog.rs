@@ -12,10 +12,8 @@ use std::{
 
 use tokio::time::sleep;
 
-use crate::{
-    node::Node,
-    sync::{Mutex, MutexGuard},
-};
+use super::HealthMonitor;
+use crate::sync::{Mutex, MutexGuard};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A thread may be busy for this long, or for as long as a script may run …
@@ -37,9 +35,9 @@ impl Watchdog {
     }
 }
 
-impl Node {
+impl HealthMonitor {
     /// Shows that the current thread serves, for as long as it is polled.
-    pub(crate) async fn feed_watchdog(&self) {
+    pub async fn feed_watchdog(&self) {
         let (name, missed) =
             (std::thread::current().name().unwrap_or_default().to_owned(), Arc::new(AtomicU32::new(0)));
         self.watchdog.threads().push((name, Arc::downgrade(&missed)));
@@ -50,7 +48,7 @@ impl Node {
     }
 
     /// Checks the serving threads, from another one. Never returns.
-    pub(crate) async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
+    pub async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
         self.allow_busy_threads(script_time);
         loop {
             sleep(CHECK_EVERY).await;
@@ -61,12 +59,12 @@ impl Node {
     }
 
     /// A thread that runs a script for this long is not stuck.
-    pub(crate) fn allow_busy_threads(&self, script_time: Duration) {
+    pub fn allow_busy_threads(&self, script_time: Duration) {
         self.watchdog.script_time.store(script_time.as_secs(), Ordering::Relaxed);
     }
 
     /// Says which thread is stuck, if one is.
-    pub(crate) fn stuck_thread(&self) -> Option<String> {
+    pub fn stuck_thread(&self) -> Option<String> {
         let busy_max = self.watchdog.script_time.load(Ordering::Relaxed).max(BUSY_MIN.as_secs());
         let is_stuck = |missed: Arc<AtomicU32>| {
             u64::from(missed.load(Ordering::Relaxed)) >= busy_max.saturating_add(MARGIN)
@@ -85,13 +83,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_thread_is_stuck_only_after_the_time_that_a_script_may_take() {
-        let node = Arc::new(Node::simulated());
-        tokio::spawn(node.clone().run_watchdog(Duration::from_secs(60)));
-        let mut thread = node.feed_watchdog().boxed();
+        let monitor = HealthMonitor::simulated();
+        tokio::spawn(monitor.clone().run_watchdog(Duration::from_secs(60)));
+        let mut thread = monitor.feed_watchdog().boxed();
         (&mut thread).now_or_never();
         sleep(Duration::from_secs(61)).await;
-        assert_eq!(node.stuck_thread(), None);
+        assert_eq!(monitor.stuck_thread(), None);
         sleep(Duration::from_secs(3)).await;
-        assert!(node.stuck_thread().is_some());
+        assert!(monitor.stuck_thread().is_some());
     }
 }

@@ -14,12 +14,13 @@ use std::{
 };
 
 use emberkeep_client::Address;
+use emberkeep_storage::{AckBarrier, Lsn};
 use serde::{Deserialize, Serialize};
 
+use super::{Topology, role::origin::SUPERSEDED, throttle::Throttle};
 use crate::{
     name,
     node::{
-        AckBarrier, Lsn, Node,
         configuration::{
             document::{Document, FENCED, StoredKey, refuse_if_fenced},
             upgrade::FORMAT_ZONES,
@@ -27,8 +28,7 @@ use crate::{
         },
         error::{Code, Error, Result},
         replication::Advertised,
-        status::health::Status,
-        topology::{role::origin::SUPERSEDED, throttle::Throttle},
+        report::{Check, Status},
     },
     placement::{FIRST, Map, Owner, Placement, Set, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::RwLock,
@@ -57,7 +57,7 @@ pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, o
 
 /// The state of the cluster that every request needs.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct ClusterState {
     /// The placement, and the configuration that it was read from.
     placement: RwLock<(Lsn, Option<Arc<Placement>>)>,
     /// The set has to join a cluster. Until then it serves no key.
@@ -71,7 +71,7 @@ pub struct Known {
     unreachable: RwLock<HashMap<Address, Duration>>,
     /// As in the configuration that `placement` was read from.
     is_fenced: AtomicBool,
-    /// See [`Node::distrust_map`].
+    /// See `Topology::distrust_map`.
     distrusts_map: AtomicBool,
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
@@ -79,6 +79,9 @@ pub struct Known {
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }
+
+// The name in earlier releases.
+pub use self::ClusterState as Known;
 
 /// A copy that stays away from other nodes.
 #[derive(Debug)]
@@ -89,10 +92,10 @@ struct Detached {
     at: Option<Advertised>,
 }
 
-/// See [`Node::receives`].
+/// See `Topology::receives`.
 #[derive(Debug)]
 #[must_use = "it ends when this is dropped"]
-pub(crate) struct Receiving<'n>(&'n Node);
+pub(crate) struct Receiving<'n>(&'n Topology);
 
 impl Drop for Receiving<'_> {
     fn drop(&mut self) {
@@ -141,16 +144,16 @@ impl ClusterMetadata {
     }
 }
 
-impl Node {
-    /// The place of the set in its cluster. `None`: it is in no cluster, and has all keys.
+impl Topology {
+    /// The place of the set in its cluster.
     pub fn placement(&self) -> Option<Arc<Placement>> {
-        let at = self.engine.config_lsn();
+        let at = self.storage.engine.config_lsn();
         let known = self.cluster.placement.read();
         if known.0 == at {
             return known.1.clone();
         }
         drop(known);
-        let config = self.engine.config();
+        let config = self.storage.engine.config();
         // `access` reports a configuration that cannot be read.
         let Document { placement, is_fenced, .. } = Document::parse(&config.bytes).unwrap_or_default();
         let placement = match self.cluster.detached.get() {
@@ -165,7 +168,7 @@ impl Node {
         placement
     }
 
-    /// Serves no key until the set is in a cluster. To be called before clients are served.
+    /// Serves no key until the set is in a cluster.
     pub fn await_cluster(&self) {
         self.cluster.is_awaited.store(true, Ordering::Relaxed);
         *self.cluster.placement.write() = (Lsn(u64::MAX), None);
@@ -175,7 +178,7 @@ impl Node {
     /// clients are served.
     ///
     /// Frozen slots stay frozen: the live cluster may have completed their move, and this copy may be attached later.
-    pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) {
+    pub fn detach(&self, why: &str, at: Option<Advertised>) {
         let remedy = match why {
             SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and add it with `cluster add`".to_owned(),
             _ => format!(
@@ -186,19 +189,19 @@ impl Node {
         let notice = format!(
             "this server is a detached copy, because {why}: it serves only its own keys, and talks to no other node. {remedy}"
         );
-        tracing::warn!("{notice}, dir={}", self.data_dir().display());
+        tracing::warn!("{notice}, dir={}", self.storage.data_dir().display());
         self.cluster.detached.get_or_init(|| Detached { notice, at });
         *self.cluster.placement.write() = (Lsn(u64::MAX), None);
     }
 
     /// Whether this node is a copy that stays away from other nodes.
-    pub(crate) fn is_detached(&self) -> bool {
+    pub fn is_detached(&self) -> bool {
         self.cluster.detached.get().is_some()
     }
 
     /// # Errors
     /// `NoMember` on a detached copy. `what` says what is refused.
-    pub(crate) fn refuse_detached(&self, what: &str) -> Result<()> {
+    pub fn refuse_detached(&self, what: &str) -> Result<()> {
         match self.is_detached() {
             true => Err(Error::new(
                 Code::NoMember,
@@ -212,8 +215,8 @@ impl Node {
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn set_fenced(&self, is_fenced: bool) -> Result<AckBarrier> {
-        let ((), barrier) = self.change_document(|document| {
+    pub fn set_fenced(&self, is_fenced: bool) -> Result<AckBarrier> {
+        let ((), barrier) = self.config.change_document(|document| {
             let is_lifted = std::mem::replace(&mut document.is_fenced, is_fenced) && !is_fenced;
             // Publishes what changed behind the fence, such as `is_protected`.
             if let Some(placement) = document.placement.as_mut().filter(|placement| placement.own == FIRST) {
@@ -226,81 +229,84 @@ impl Node {
 
     /// Fences this node alone: it began from a copy, whose map may be stale, and it may be unable to write the fence of its set.
     /// To be called before clients are served.
-    pub(crate) fn distrust_map(&self) {
+    pub fn distrust_map(&self) {
         self.cluster.distrusts_map.store(true, Ordering::SeqCst);
     }
 
     /// Whether [`distrust_map`](Self::distrust_map) is in effect.
-    pub(crate) fn distrusts_map(&self) -> bool {
+    pub fn distrusts_map(&self) -> bool {
         self.cluster.distrusts_map.load(Ordering::SeqCst)
     }
 
     /// Ends it, because the log now has either a current map or the fence.
-    pub(crate) fn trust_map(&self) {
+    pub fn trust_map(&self) {
         // Reads that fence, so that no request passes between the two.
         self.placement();
         self.cluster.distrusts_map.store(false, Ordering::SeqCst);
     }
 
     /// As of the last call of [`placement`](Self::placement).
-    pub(crate) fn is_fenced(&self) -> bool {
+    pub fn is_fenced(&self) -> bool {
         self.distrusts_map() || self.cluster.is_fenced.load(Ordering::Relaxed)
     }
 
     /// # Errors
     /// As [`refuse_if_fenced`].
-    pub(crate) fn refuse_fenced(&self) -> Result<()> {
+    pub fn refuse_fenced(&self) -> Result<()> {
         refuse_if_fenced(self.is_fenced())
     }
 
     /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
-    pub(crate) fn note_conflict(&self, why: &str) -> bool {
+    pub fn note_conflict(&self, why: &str) -> bool {
         let is_new = self.conflict().is_none();
-        *self.cluster.conflict.write() = Some((self.monotonic(), why.to_owned()));
+        *self.cluster.conflict.write() = Some((self.storage.monotonic(), why.to_owned()));
         is_new
     }
 
     /// Records whether this set is too small for its share. Returns false if that was known.
-    pub(crate) fn note_shortage(&self, why: Option<&str>) -> bool {
+    pub fn note_shortage(&self, why: Option<&str>) -> bool {
         let is_new = self.shortage().is_none();
         self.set_shortage(None, why.map(str::to_owned));
         is_new
     }
 
     /// Records whether another set is too small for its share.
-    pub(crate) fn hear_shortage(&self, set: u16, why: Option<String>) {
+    pub fn hear_shortage(&self, set: u16, why: Option<String>) {
         self.set_shortage(Some(set), why);
     }
 
     fn set_shortage(&self, set: Option<u16>, why: Option<String>) {
         let mut shortages = self.cluster.shortages.write();
-        shortages.retain(|of, (at, _)| *of != set && self.uptime_since(*at) < SHORTAGE_FOR);
-        shortages.extend(why.map(|why| (set, (self.monotonic(), why))));
+        shortages.retain(|of, (at, _)| *of != set && self.storage.uptime_since(*at) < SHORTAGE_FOR);
+        shortages.extend(why.map(|why| (set, (self.storage.monotonic(), why))));
     }
 
     /// Why a set of the cluster is too small for its share, as far as this node knows.
-    pub(crate) fn shortage(&self) -> Option<String> {
+    pub fn shortage(&self) -> Option<String> {
         let shortages = self.cluster.shortages.read();
-        shortages.values().find(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR).map(|(_, why)| why.clone())
+        shortages
+            .values()
+            .find(|(at, _)| self.storage.uptime_since(*at) < SHORTAGE_FOR)
+            .map(|(_, why)| why.clone())
     }
 
     /// Whether this set, or on the first one the set with that number, is too small for its share.
-    pub(crate) fn has_shortage(&self, set: Option<u16>) -> bool {
+    pub fn has_shortage(&self, set: Option<u16>) -> bool {
         let shortages = self.cluster.shortages.read();
-        shortages.get(&set).is_some_and(|(at, _)| self.uptime_since(*at) < SHORTAGE_FOR)
+        shortages.get(&set).is_some_and(|(at, _)| self.storage.uptime_since(*at) < SHORTAGE_FOR)
     }
 
     fn conflict(&self) -> Option<String> {
         let conflict = self.cluster.conflict.read().clone();
-        conflict.filter(|(at, _)| self.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
+        conflict.filter(|(at, _)| self.storage.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
     }
 
-    /// The LSN of the configuration. If it is unchanged, so is the [`placement`](Self::placement).
+    /// The LSN of the configuration.
     pub fn placement_lsn(&self) -> Lsn {
-        self.engine.config_lsn()
+        self.storage.engine.config_lsn()
     }
 
-    /// The set that serves a slot. The old set of a move may learn of its completion a moment before this one, the new set.
+    /// The set that serves a slot.
     pub fn owner<'p>(&self, placement: &'p Placement, slot: u16) -> Owner<'p> {
         match placement.owner(slot) {
             _ if self.is_fenced() => Owner::Undecided,
@@ -314,31 +320,28 @@ impl Node {
     }
 
     /// Marks the slots of a move to this set as frozen, until the returned value is dropped.
-    pub(crate) fn receives(&self) -> Receiving<'_> {
+    pub fn receives(&self) -> Receiving<'_> {
         self.cluster.is_receiving.store(true, Ordering::Relaxed);
         Receiving(self)
     }
 
     /// Every write of a client passes it first.
-    pub(crate) fn throttle(&self) -> &Throttle {
+    pub fn throttle(&self) -> &Throttle {
         &self.cluster.throttle
     }
 
     /// Asks for the moves of this set to be cancelled, because moving keys would survive a flush.
-    pub(crate) fn wish_to_flush(&self) {
+    pub fn wish_to_flush(&self) {
         self.cluster.wishes_to_flush.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn take_wish_to_flush(&self) -> bool {
+    pub fn take_wish_to_flush(&self) -> bool {
         self.cluster.wishes_to_flush.swap(false, Ordering::Relaxed)
     }
 
-    /// Waits while no set serves a slot. Returns the placement that names its set.
-    ///
-    /// # Errors
-    /// `Moving` if that takes too long, or this set is fenced; `NoMember` on a detached copy that does not have the slot.
+    /// Waits while no set serves a slot.
     pub async fn wait_for_owner(&self, slot: u16) -> Result<Option<Arc<Placement>>> {
-        let deadline = self.monotonic() + UNDECIDED_MAX;
+        let deadline = self.storage.monotonic() + UNDECIDED_MAX;
         loop {
             let placement = self.placement();
             if !placement.as_ref().is_some_and(|placement| self.owner(placement, slot) == Owner::Undecided) {
@@ -346,7 +349,7 @@ impl Node {
             }
             self.refuse_detached(NOT_IN_COPY)?;
             self.refuse_fenced()?;
-            if self.monotonic() > deadline {
+            if self.storage.monotonic() > deadline {
                 let what = match placement.is_some_and(|placement| placement.is_awaited()) {
                     true => "this replica set is not in a cluster yet, and nothing was done",
                     false => {
@@ -366,7 +369,7 @@ impl Node {
 
     /// Waits until the set that this node was the primary of has another one. Never returns for a follower. `or_silent`: also
     /// until no node of that set answers.
-    pub(crate) async fn until_replaced_in_set(&self, primary: &Address, or_silent: bool) {
+    pub async fn until_replaced_in_set(&self, primary: &Address, or_silent: bool) {
         let number = self.placement().and_then(|placement| {
             let is_led = |set: &Set| set.nodes.first().is_some_and(|first| first.http == *primary);
             placement.map.sets.iter().find(|(_, set)| is_led(set)).map(|(number, _)| *number)
@@ -385,10 +388,10 @@ impl Node {
     }
 
     /// Whether a node of another set has not answered lately.
-    pub(crate) fn is_avoided(&self, node: &Advertised) -> bool {
+    pub fn is_avoided(&self, node: &Advertised) -> bool {
         let unreachable = self.cluster.unreachable.read();
         let since = unreachable.get(&node.http);
-        since.is_some_and(|since| self.monotonic().saturating_sub(*since) < AVOIDED_FOR)
+        since.is_some_and(|since| self.storage.monotonic().saturating_sub(*since) < AVOIDED_FOR)
     }
 
     /// The other sets of which no node answers.
@@ -403,8 +406,8 @@ impl Node {
         unheard.filter(|(_, set)| set.nodes.iter().all(is_silent)).map(|(number, _)| *number).collect()
     }
 
-    /// For [`health`](Node::health). `None`: the node is in no cluster.
-    pub(in crate::node) fn cluster_check(&self) -> Option<(&'static str, Status, String)> {
+    /// For the health checks. `None`: the node is in no cluster.
+    pub(in crate::node) fn cluster_check(&self) -> Option<Check> {
         if let Some(detached) = self.cluster.detached.get() {
             return Some(("detached", Status::Warn, detached.notice.clone()));
         }
@@ -445,18 +448,18 @@ impl Node {
     /// Records that a node of another set could not be reached.
     pub fn avoid(&self, node: &Address) {
         let mut unreachable = self.cluster.unreachable.write();
-        unreachable.insert(node.clone(), self.monotonic());
+        unreachable.insert(node.clone(), self.storage.monotonic());
     }
 
     /// Changes the placement, if this node takes writes. The change counts when the barrier is reached.
     ///
     /// # Errors
     /// The errors of `change`, and of a write.
-    pub(crate) fn change_placement<T>(
+    pub fn change_placement<T>(
         &self,
         change: impl FnOnce(&mut Option<Placement>) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
-        self.change_document(|document| {
+        self.config.change_document(|document| {
             // A stale map with a raised epoch could win over the current one.
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             let before = document.placement.clone();
@@ -472,8 +475,8 @@ impl Node {
     ///
     /// # Errors
     /// The errors of a read; `Unsupported`.
-    pub(crate) async fn common(&self) -> Result<Option<ClusterMetadata>> {
-        let config = self.engine.committed_config().await.map_err(Error::from_engine)?;
+    pub async fn common(&self) -> Result<Option<ClusterMetadata>> {
+        let config = self.storage.engine.committed_config().await.map_err(Error::from_engine)?;
         Ok(ClusterMetadata::of(Document::parse(&config.bytes)?))
     }
 
@@ -481,8 +484,8 @@ impl Node {
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn learn(&self, common: ClusterMetadata, own: Option<u16>) -> Result<AckBarrier> {
-        let ((), barrier) = self.change_document(|document| {
+    pub fn learn(&self, common: ClusterMetadata, own: Option<u16>) -> Result<AckBarrier> {
+        let ((), barrier) = self.config.change_document(|document| {
             let is_new = match (&mut document.placement, own) {
                 (Some(placement), _) => {
                     // A drained set joins again under a new number.
@@ -504,7 +507,7 @@ impl Node {
             };
             if is_new {
                 common.share_keys(document);
-                if self.format_version() >= FORMAT_ZONES {
+                if self.config.format_version() >= FORMAT_ZONES {
                     (document.zones.policy, document.scaling) = (common.zones, common.scaling);
                 }
             }
@@ -514,19 +517,29 @@ impl Node {
     }
 
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
-    pub(crate) fn term_base(&self) -> u64 {
-        self.document().map_or(0, |document| document.term_base)
+    pub fn term_base(&self) -> u64 {
+        self.config.document().map_or(0, |document| document.term_base)
     }
 
     /// Raises [`term_base`](Self::term_base).
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn raise_term_base(&self, base: u64) -> Result<AckBarrier> {
-        let ((), barrier) = self.change_document(|document| {
+    pub fn raise_term_base(&self, base: u64) -> Result<AckBarrier> {
+        let ((), barrier) = self.config.change_document(|document| {
             document.term_base = document.term_base.max(base);
             Ok(())
         })?;
         Ok(barrier)
+    }
+
+    /// Why this node has no primary to forward a request to.
+    pub fn no_primary(&self) -> Error {
+        let what = match (&self.log.set_view().trouble, self.placement()) {
+            (Some(trouble), Some(placement)) => format!("in replica set {}: {}", placement.own, trouble.why),
+            (Some(trouble), None) => trouble.why.clone(),
+            (None, _) => "this node is a replica, and its primary is not known".to_owned(),
+        };
+        Error::new(Code::ReadOnly, what)
     }
 }

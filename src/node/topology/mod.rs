@@ -2,9 +2,61 @@
 
 pub mod cluster;
 pub(crate) mod greeting;
-pub(super) mod memory_only;
 pub(crate) mod recovery;
 pub mod role;
-pub(crate) mod sizing;
+mod sizing;
+mod survey;
 mod throttle;
 pub(crate) mod zone_state;
+
+use std::{sync::Arc, time::Duration};
+
+use self::{cluster::ClusterState, greeting::Greeting, zone_state::Zones};
+use crate::{
+    node::{
+        configuration::ConfigStore,
+        replication::ReplicatedLog,
+        report::{set_state::Survey, sizing::Sizing},
+        storage::Storage,
+    },
+    sync::Mutex,
+};
+
+/// The place of a node among others.
+pub(crate) struct Topology {
+    pub(super) storage: Arc<Storage>,
+    pub(super) log: Arc<ReplicatedLog>,
+    pub(super) config: Arc<ConfigStore>,
+    cluster: ClusterState,
+    zones: Zones,
+    greeting: Greeting,
+    pub survey: Survey,
+    /// The last report of this set's primary, and when it was made or received.
+    sizing: Mutex<Option<(Duration, Sizing)>>,
+    /// Held during a promotion.
+    promotion: tokio::sync::Mutex<()>,
+    /// Held while the file `ROLE` is changed.
+    deciding: Mutex<()>,
+}
+
+impl Topology {
+    pub(super) fn new(config: &Arc<ConfigStore>) -> Arc<Topology> {
+        Arc::new(Topology {
+            storage: config.storage.clone(),
+            log: config.log.clone(),
+            config: config.clone(),
+            cluster: Default::default(),
+            zones: Default::default(),
+            greeting: Default::default(),
+            survey: Default::default(),
+            sizing: Default::default(),
+            promotion: Default::default(),
+            deciding: Default::default(),
+        })
+    }
+
+    /// How this node describes itself to nodes that want to form a replica set with it.
+    pub fn greeting(&self) -> &Greeting {
+        &self.greeting
+    }
+}

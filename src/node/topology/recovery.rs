@@ -19,10 +19,9 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::proposal::Proposed;
 pub(crate) use self::{plan::RecoveryPlan, proposal::Proposal, tail::Tail};
-use super::{cluster::ClusterMetadata, role::Member};
+use super::{Topology, cluster::ClusterMetadata, role::Member};
 use crate::{
     node::{
-        Node,
         configuration::document::{Document, StoredZones},
         error::Result,
     },
@@ -103,31 +102,31 @@ impl Survivor {
     }
 }
 
-impl Node {
+impl Topology {
     /// Reads the plan of this member's last recovery, if it had one.
     ///
     /// # Errors
     /// As [`RecoveryPlan::load`].
-    pub(crate) fn load_recovery_plan(&self) -> Result<()> {
-        if let Some(plan) = RecoveryPlan::load(&*self.vfs, self.data_dir())? {
+    pub fn load_recovery_plan(&self) -> Result<()> {
+        if let Some(plan) = RecoveryPlan::load(&*self.storage.vfs, self.storage.data_dir())? {
             self.zones.recovery.get_or_init(|| plan);
         }
         Ok(())
     }
 
-    pub(crate) fn recovery_plan(&self) -> Option<&RecoveryPlan> {
+    pub fn recovery_plan(&self) -> Option<&RecoveryPlan> {
         self.zones.recovery.get()
     }
 
     /// The plan that gave this member its id, until the log has its map and its policy.
-    pub(crate) fn pending_recovery(&self, id: u64) -> Option<&RecoveryPlan> {
+    pub fn pending_recovery(&self, id: u64) -> Option<&RecoveryPlan> {
         self.recovery_plan()
             .filter(|plan| plan.id == id && self.stored_zones().policy.revision < plan.policy.revision)
     }
 
     /// Describes the configuration of the member with this id, as it is after its tail, or after step 3 if that is due.
-    pub(crate) fn surviving_config(&self, id: u64, tail: &Tail) -> Result<Survivor> {
-        let committed = self.document()?;
+    pub fn surviving_config(&self, id: u64, tail: &Tail) -> Result<Survivor> {
+        let committed = self.config.document()?;
         if let Some(plan) = self.pending_recovery(id) {
             let mut lacking = Slots::default();
             if let Some((own, common)) = &plan.cluster {
@@ -148,9 +147,9 @@ impl Node {
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn finish_recovery(&self, id: u64) -> Result<()> {
+    pub fn finish_recovery(&self, id: u64) -> Result<()> {
         let Some(plan) = self.pending_recovery(id) else { return Ok(()) };
-        let ((), barrier) = self.change_document(|document| {
+        let ((), barrier) = self.config.change_document(|document| {
             let members = plan.set.members.keys().filter_map(|id| Some((*id, plan.policy.primary.clone()?)));
             document.zones = StoredZones { policy: plan.policy.clone(), members: members.collect() };
             if let Some((own, common)) = &plan.cluster {
@@ -162,7 +161,7 @@ impl Node {
             }
             Ok(())
         })?;
-        self.request(barrier);
+        self.log.request(barrier);
         Ok(())
     }
 }

@@ -10,7 +10,7 @@
 pub(crate) mod origin;
 pub(crate) mod restored;
 
-use std::{collections::BTreeMap, io::Write as _, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io::Write as _, path::Path, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{
@@ -19,12 +19,12 @@ use emberkeep_storage::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::Topology;
 use crate::node::{
-    Node,
+    blocking::run_blocking,
     error::{Code, Error, Result},
     export::NewFile,
     replication::{HandOver, Link, Order, Upstream, show_id},
-    run_blocking,
 };
 
 /// Why two nodes do not form a replica set.
@@ -175,24 +175,21 @@ impl Decision {
     }
 }
 
-impl Node {
+impl Topology {
     /// Stores the primary in the file `ROLE`, and follows it from now on.
-    ///
-    /// # Errors
-    /// `InvalidArgument` on a primary, which may have data of its own, and on a member of a replica set; `Io`.
     pub fn follow(&self, primary: Address) -> Result<()> {
         self.refuse_fixed_role()?;
-        if self.role() == Role::Primary {
+        if self.log.role() == Role::Primary {
             let what = "this node is a primary: to make it a replica, restart it with --replica-of";
             return Err(Error::invalid(format!("{what} {primary}")));
         }
         self.decide(Decision { follows: Some(primary.clone()), ..Decision::default() })?;
-        self.replication.order(Order::Follow(primary));
+        self.log.replication.order(Order::Follow(primary));
         Ok(())
     }
 
     /// As [`follow`](Self::follow), unless this node is being promoted.
-    pub(crate) fn follow_another(&self, primary: Address) -> Result<()> {
+    pub fn follow_another(&self, primary: Address) -> Result<()> {
         match self.promotion.try_lock() {
             Ok(_turn) => self.follow(primary),
             Err(_) => Ok(()),
@@ -203,7 +200,7 @@ impl Node {
     /// `InvalidArgument` for a member of a replica set; `NoMember` for a detached copy.
     fn refuse_fixed_role(&self) -> Result<()> {
         self.refuse_detached("its role cannot change")?;
-        match self.is_member() {
+        match self.log.is_member() {
             true => Err(Error::invalid("this node is in a replica set, and its members elect the primary")),
             false => Ok(()),
         }
@@ -211,38 +208,38 @@ impl Node {
 
     fn decide(&self, decision: Decision) -> Result<()> {
         let _turn = self.deciding.lock();
-        let replicas = Decision::load(&*self.vfs, self.data_dir())?.replicas;
-        Decision { replicas, ..decision }.save(&*self.vfs, self.data_dir())
+        let replicas = Decision::load(&*self.storage.vfs, self.storage.data_dir())?.replicas;
+        Decision { replicas, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())
     }
 
     /// Records that a node follows this one. It is asked after a restart, because it may have been promoted meanwhile.
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn remember_replica(&self, replica: &Address) -> Result<()> {
+    pub fn remember_replica(&self, replica: &Address) -> Result<()> {
         let _turn = self.deciding.lock();
-        let mut decision = Decision::load(&*self.vfs, self.data_dir())?;
+        let mut decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
         // In a replica set the members elect the primary.
-        if self.is_member() || decision.replicas.last() == Some(replica) {
+        if self.log.is_member() || decision.replicas.last() == Some(replica) {
             return Ok(());
         }
         decision.replicas.retain(|known| known != replica);
         if decision.replicas.len() >= REPLICAS_MAX {
-            let connected: Vec<_> = self.replicas().into_iter().map(|replica| replica.at.http).collect();
+            let connected: Vec<_> = self.log.replicas().into_iter().map(|replica| replica.at.http).collect();
             let gone = decision.replicas.iter().position(|known| !connected.contains(known));
             decision.replicas.remove(gone.unwrap_or(0));
         }
         decision.replicas.push(replica.clone());
-        decision.save(&*self.vfs, self.data_dir())
+        decision.save(&*self.storage.vfs, self.storage.data_dir())
     }
 
     /// Stores the current addresses of the members that the file names.
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
+    pub fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
         let _turn = self.deciding.lock();
-        let before = Decision::load(&*self.vfs, self.data_dir())?;
+        let before = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
         let mut decision = before.clone();
         let set = decision.membership.as_mut().and_then(|membership| membership.set.as_mut());
         for (id, member) in set.into_iter().flat_map(|set| &mut set.members) {
@@ -250,26 +247,26 @@ impl Node {
                 (member.http, member.resp) = (http, resp);
             }
         }
-        if decision == before { Ok(()) } else { decision.save(&*self.vfs, self.data_dir()) }
+        if decision == before { Ok(()) } else { decision.save(&*self.storage.vfs, self.storage.data_dir()) }
     }
 
     /// Whether an operator has promoted this node since its data were copied or restored. Reads a file.
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn was_promoted(&self) -> Result<bool> {
-        Ok(Decision::load(&*self.vfs, self.data_dir())?.left.is_some())
+    pub fn was_promoted(&self) -> Result<bool> {
+        Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.left.is_some())
     }
 
     /// Records that another server takes writes for the same data. `/health` warns for a while.
-    pub(crate) fn note_rival(&self, why: &str) {
-        self.replication.note_rival(self.monotonic(), why);
+    pub fn note_rival(&self, why: &str) {
+        self.log.replication.note_rival(self.storage.monotonic(), why);
     }
 
     /// To be called after a start as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
-        let decision = Decision::load(&*self.vfs, self.data_dir())?;
-        self.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
+        let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
+        self.log.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
         Ok(())
     }
 
@@ -278,60 +275,50 @@ impl Node {
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn old_primary_knows(&self) -> Result<()> {
+    pub fn old_primary_knows(&self) -> Result<()> {
         let _turn = self.deciding.lock();
-        let decision = Decision::load(&*self.vfs, self.data_dir())?;
+        let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
         // Otherwise this node has handed over its role meanwhile.
         if decision.left.is_some() {
-            Decision { left_knows: true, ..decision }.save(&*self.vfs, self.data_dir())?;
+            Decision { left_knows: true, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())?;
         }
         Ok(())
     }
 
-    /// Stops taking writes and follows `successor`. Returns the end of this node's log: everything up to there is on its disk.
-    ///
-    /// May be repeated: the successor may have crashed before it was promoted.
-    ///
-    /// # Errors
-    /// `InvalidArgument` if this node is a replica of a third node: only that one can hand over. `Io`: this node is still the
-    /// primary. `WalWriteFailed`.
+    /// Stops taking writes and follows `successor`.
     pub fn hand_over(&self, successor: Address) -> Result<Position> {
         self.refuse_fixed_role()?;
-        if self.role() == Role::Replica {
-            let followed = self.upstream().map(|upstream| upstream.primary);
+        if self.log.role() == Role::Replica {
+            let followed = self.log.upstream().map(|upstream| upstream.primary);
             if followed.as_ref() != Some(&successor) {
                 return Err(Error::invalid("this node is a replica of another node, so it cannot hand over"));
             }
             // Neither of the two takes writes, so this position is final.
-            return self.engine.position().wait().map_err(Error::from_engine);
+            return self.storage.engine.position().wait().map_err(Error::from_engine);
         }
         tracing::warn!("this node takes no more writes, its successor is {successor}");
         self.decide(Decision { follows: Some(successor.clone()), ..Decision::default() })?;
-        let position = self.engine.demote();
-        if self.role() == Role::Replica {
+        let position = self.storage.engine.demote();
+        if self.log.role() == Role::Replica {
             // Also after an error: this node takes no more writes, so it has to follow its successor.
-            self.replication.applied(self.engine.stats().appended);
-            self.replication.order(Order::Follow(successor));
+            self.log.replication.applied(self.storage.engine.stats().appended);
+            self.log.replication.order(Order::Follow(successor));
         }
         position.map_err(Error::from_engine)
     }
 
-    /// Another node was promoted in `term` of this data set. If this node is its old primary, it steps down now.
-    ///
-    /// # Errors
-    /// `Fork` if this node has begun the same or a later term itself; `InvalidArgument` if it has other data. As
-    /// [`hand_over`](Self::hand_over).
+    /// Another node was promoted in `term` of this data set.
     pub fn succeeded_by(&self, successor: Address, data_set: &str, term: u64) -> Result<()> {
-        let own = self.engine.data_set().map_err(Error::from_engine)?;
+        let own = self.storage.engine.data_set().map_err(Error::from_engine)?;
         if show_id(own.id) != data_set {
             return Err(Error::invalid(
                 "this node has other data than the one that calls itself its successor",
             ));
         }
-        if self.role() == Role::Replica {
+        if self.log.role() == Role::Replica {
             return Ok(());
         }
-        let own = self.engine.stats().appended.term();
+        let own = self.storage.engine.stats().appended.term();
         if term <= own {
             let what = "this node was promoted too, so it does not follow the one that calls itself its successor: stop one \
                         of them, and start it again with --replica-of the other one";
@@ -341,30 +328,20 @@ impl Node {
         self.hand_over(successor).map(drop)
     }
 
-    /// Promotes this replica to primary, when an operator requests it. If the old primary answers, it hands over and nothing is
-    /// lost. Otherwise the writes that it has not sent are lost, unless they are recovered from its disk.
-    ///
-    /// Runs to completion even if the caller stops waiting. Otherwise the old primary could have handed over to a node that
-    /// takes no writes.
-    ///
-    /// # Errors
-    /// `InvalidArgument` if this node is a primary already. `Recovering` while it is an incomplete copy. `Io`.
-    pub async fn promote(self: &Arc<Self>) -> Result<Promotion> {
-        let node = self.clone();
-        let promotion = tokio::spawn(async move { node.promote_to_the_end().await });
-        promotion.await.map_err(|panic| Error::new(Code::Io, format!("the promotion failed: {panic}")))?
-    }
-
-    async fn promote_to_the_end(&self) -> Result<Promotion> {
+    /// Carries out a promotion, which must not be cancelled. `prepare` runs just before the new term begins.
+    pub(in crate::node) async fn promote_to_the_end(
+        &self,
+        prepare: impl Future<Output = Result<()>>,
+    ) -> Result<Promotion> {
         self.refuse_fixed_role()?;
         let _turn = self.promotion.lock().await;
-        if self.role() == Role::Primary {
+        if self.log.role() == Role::Primary {
             return Err(Error::invalid("this node is a primary already"));
         }
         // An incomplete copy is refused before the primary hands over.
-        self.engine.count(0).map_err(Error::from_engine)?;
-        let upstream = self.upstream();
-        if self.replication.follows_a_set()
+        self.storage.engine.count(0).map_err(Error::from_engine)?;
+        let upstream = self.log.upstream();
+        if self.log.replication.follows_a_set()
             && let Some(Upstream { primary, link: Link::Following | Link::Copying(..), .. }) = &upstream
         {
             let what = "is in a replica set, which elects its primary by itself, so this replica cannot take over from it. For an \
@@ -372,34 +349,36 @@ impl Node {
             return Err(Error::invalid(format!("{primary} {what}")));
         }
         let hand_over = match &upstream {
-            Some(Upstream { primary, .. }) => self.replication.take_over(primary.clone()).await,
+            Some(Upstream { primary, .. }) => self.log.replication.take_over(primary.clone()).await,
             None => HandOver::NoAnswer,
         };
         let is_handed_over = hand_over == HandOver::Done;
         // Read again, because the primary may have become a replica meanwhile.
         if let Some(Upstream { primary, follows: Some(first), .. }) =
-            self.upstream().filter(|_| !is_handed_over)
+            self.log.upstream().filter(|_| !is_handed_over)
         {
-            self.replication.order(Order::Follow(primary.clone()));
+            self.log.replication.order(Order::Follow(primary.clone()));
             let what = "this node follows a replica, which cannot hand over: promote that one, or let this node follow";
             return Err(Error::invalid(format!("{what} {first} first, followed={primary}")));
         }
         if let (HandOver::Refused, Some(Upstream { primary, .. })) = (hand_over, &upstream) {
-            self.replication.order(Order::Follow(primary.clone()));
+            self.log.replication.order(Order::Follow(primary.clone()));
             let what = "takes writes, and this node cannot take over from it, because it does not follow it: see /health. To \
                         promote this node without the latest data of that server, stop that server first";
             return Err(Error::invalid(format!("{primary} {what}")));
         }
-        self.replication.order(Order::Idle);
-        let behind =
-            upstream.as_ref().and_then(|upstream| upstream.current_at).map(|at| self.uptime_since(at));
+        self.log.replication.order(Order::Idle);
+        let behind = upstream
+            .as_ref()
+            .and_then(|upstream| upstream.current_at)
+            .map(|at| self.storage.uptime_since(at));
         let left = upstream.map(|upstream| upstream.primary);
-        match self.begin_term(left.clone()).await {
+        match self.begin_term(left.clone(), prepare).await {
             Ok(position) => {
                 tracing::warn!(
                     "this node takes writes now, position={position} handed_over={is_handed_over}"
                 );
-                self.replication.order(Order::Lead(left));
+                self.log.replication.order(Order::Lead(left));
                 Ok(Promotion { position, is_handed_over, behind })
             }
             Err(error) => {
@@ -407,7 +386,7 @@ impl Node {
                     if is_handed_over { ", which takes no more writes: promote one of them" } else { "" };
                 if let Some(left) = left {
                     tracing::error!("this node was not promoted and still follows {left}{nobody}: {error}");
-                    self.replication.order(Order::Follow(left));
+                    self.log.replication.order(Order::Follow(left));
                 }
                 Err(error)
             }
@@ -415,12 +394,16 @@ impl Node {
     }
 
     /// Stores the decision, and then becomes the primary. Returns the position before that.
-    async fn begin_term(&self, left: Option<Address>) -> Result<Position> {
-        let position = self.engine.position().await.map_err(Error::from_engine)?;
-        self.inherit_policy().await?;
+    async fn begin_term(
+        &self,
+        left: Option<Address>,
+        prepare: impl Future<Output = Result<()>>,
+    ) -> Result<Position> {
+        let position = self.storage.engine.position().await.map_err(Error::from_engine)?;
+        prepare.await?;
         self.decide(Decision { left: left.clone(), ..Decision::default() })?;
         // If the power fails from here on, the next start begins the term.
-        let engine = self.engine.clone();
+        let engine = self.storage.engine.clone();
         let promoted = run_blocking(move || engine.promote().map_err(Error::from_engine)).await;
         if promoted.is_err()
             && let Err(error) = self.decide(Decision { follows: left, ..Decision::default() })
@@ -438,6 +421,8 @@ mod tests {
     use emberkeep_storage::sim::disk::SimDisk;
 
     use super::*;
+    use crate::node::Node;
+    use std::sync::Arc;
 
     #[test]
     fn a_replica_stays_one_and_a_promoted_one_ignores_only_the_primary_that_it_has_left() {
@@ -459,17 +444,17 @@ mod tests {
         assert_eq!(order_after_start(), Order::Lead(None));
         let left: Address = "a:1".parse().unwrap();
         let node = Node::simulated_on(&disk);
-        node.decide(Decision { left: Some(left.clone()), ..Decision::default() }).unwrap();
+        node.topology().decide(Decision { left: Some(left.clone()), ..Decision::default() }).unwrap();
         drop(node);
         assert_eq!(order_after_start(), Order::Lead(Some(left)));
-        Node::simulated_on(&disk).old_primary_knows().unwrap();
+        Node::simulated_on(&disk).topology().old_primary_knows().unwrap();
         assert_eq!(order_after_start(), Order::Lead(None));
 
         // A node that has handed over meanwhile stays a replica.
         let node = Node::simulated_on(&disk);
         let replica = Decision { follows: Some("b:1".parse().unwrap()), ..Decision::default() };
-        node.decide(replica.clone()).unwrap();
-        node.old_primary_knows().unwrap();
+        node.topology().decide(replica.clone()).unwrap();
+        node.topology().old_primary_knows().unwrap();
         assert_eq!(Decision::load(&disk, node.data_dir()).unwrap(), replica);
     }
 

@@ -6,23 +6,25 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_storage::{AckBarrier, Role};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 pub(crate) use super::greeting::ZONE_FIELD;
-use super::recovery::{Proposed, RecoveryPlan, RecoveryStep, Survivor};
+use super::{
+    Topology,
+    recovery::{Proposed, RecoveryPlan, RecoveryStep, Survivor},
+};
 use crate::{
     node::{
-        AckBarrier, Node, Role,
         configuration::{
             document::{StoredZones, refuse_if_fenced},
             upgrade::FORMAT_ZONES,
         },
         error::{Code, Error, Result},
-        finding::{Finding, Severity::Warn},
     },
     placement::{
-        Advertised, FIRST,
+        Advertised,
         zone_policy::{ZoneMember, ZonePolicy, ZoneState},
     },
 };
@@ -36,8 +38,9 @@ pub(crate) trait ZonedSet: Send + Sync {
     fn recover(&self, step: RecoveryStep) -> BoxFuture<'_, Result<Survivor>>;
 }
 
+/// The set that acts on the zones, and the state of a recovery.
 #[derive(Default)]
-pub(in crate::node) struct Known {
+pub(super) struct Zones {
     set: OnceLock<Weak<dyn ZonedSet>>,
     pub(super) recovery: OnceLock<RecoveryPlan>,
     pub(super) proposed: Proposed,
@@ -57,21 +60,21 @@ pub(crate) fn check_format(version: u16) -> Result<()> {
     Err(Error::new(Code::NeedsUpgrade, what))
 }
 
-impl Node {
+impl Topology {
     /// The value of `--zone`.
-    pub(crate) fn zone(&self) -> Option<&String> {
+    pub fn zone(&self) -> Option<&String> {
         self.greeting.zone()
     }
 
-    pub(crate) fn stored_zones(&self) -> StoredZones {
-        self.cached_document().zones.clone()
+    pub fn stored_zones(&self) -> StoredZones {
+        self.config.cached_document().zones.clone()
     }
 
     /// # Errors
     /// `NeedsUpgrade`, and the errors of a write.
-    pub(crate) fn store_member_zones(&self, members: BTreeMap<u64, String>) -> Result<AckBarrier> {
-        check_format(self.format_version())?;
-        let ((), barrier) = self.change_document(|document| {
+    pub fn store_member_zones(&self, members: BTreeMap<u64, String>) -> Result<AckBarrier> {
+        check_format(self.config.format_version())?;
+        let ((), barrier) = self.config.change_document(|document| {
             document.zones.members = members;
             Ok(())
         })?;
@@ -82,22 +85,22 @@ impl Node {
     ///
     /// # Errors
     /// `NeedsUpgrade`, and the errors of a write.
-    pub(crate) async fn store_zone_policy(&self, policy: ZonePolicy) -> Result<ZonePolicy> {
-        check_format(self.format_version())?;
-        let (stored, barrier) = self.change_document(|document| {
+    pub async fn store_zone_policy(&self, policy: ZonePolicy) -> Result<ZonePolicy> {
+        check_format(self.config.format_version())?;
+        let (stored, barrier) = self.config.change_document(|document| {
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             document.placement.iter_mut().for_each(|placement| placement.map.epoch += 1);
             document.zones.policy = ZonePolicy { revision: document.zones.policy.revision + 1, ..policy };
             Ok(document.zones.policy.clone())
         })?;
-        self.wait_for(barrier).await?;
+        self.log.wait_for(barrier).await?;
         Ok(stored)
     }
 
     /// The zones of a node that is a set by itself.
     pub(in crate::node) fn zones_without_set(&self) -> ZoneState {
-        let own = self.zone().filter(|_| self.role() == Role::Primary).map(|zone| ZoneMember {
-            name: self.name(),
+        let own = self.zone().filter(|_| self.log.role() == Role::Primary).map(|zone| ZoneMember {
+            name: self.log.name(),
             url: self
                 .placement()
                 .and_then(|at| Some(at.map.nodes(at.own).first()?.http.to_string()))
@@ -111,48 +114,9 @@ impl Node {
         ZoneState { policy: self.stored_zones().policy.clone(), members: own.into_iter().collect() }
     }
 
-    /// The zones of all sets by their numbers. Empty for a set that has not answered.
-    pub(crate) fn zones_of_sets(&self) -> BTreeMap<u16, ZoneState> {
-        let (placement, own) = (self.placement(), self.set_state().zones);
-        let (answers, numbers) =
-            (self.survey.answers(), placement.iter().flat_map(|placement| placement.map.sets.keys()));
-        let all = numbers.map(|number| {
-            (*number, answers.get(&Some(*number)).map(|set| set.zones.clone()).unwrap_or_default())
-        });
-        all.chain([(placement.as_ref().map_or(FIRST, |placement| placement.own), own)]).collect()
-    }
-
-    /// Names the sets whose zones differ from those of the others.
-    pub(in crate::node) fn zone_findings(&self) -> Vec<Finding> {
-        let policy = &self.stored_zones().policy;
-        if self.zone().is_none() && policy.revision == 0 {
-            return vec![];
-        }
-        let sets = self.zones_of_sets();
-        let all: BTreeSet<&str> = sets.values().flat_map(|set| set.by_zone().into_keys()).collect();
-        let others = self.other_sets();
-        let late = others.iter().filter(|(_, set)| {
-            set.as_ref().is_some_and(|set| set.is_primary && set.zones.policy.revision < policy.revision)
-        });
-        let late = late.map(|(number, _)| {
-            Finding::new(Warn, format!("Safe, but replica set {number} does not have the zone setting yet."))
-                .next("If this lasts, repeat `cluster zones`, which names the reason.")
-        });
-        // Sets of one zone each are no attempt to survive the loss of one.
-        let spans_zones = sets.values().any(|set| set.by_zone().len() > 1);
-        let narrow = sets.iter().filter(|_| spans_zones).filter_map(|(number, set)| {
-            let sentence = format!("Replica set {number} has no member in zone {}.", set.lacking(&all)?);
-            Some(
-                Finding::new(Warn, sentence)
-                    .next("Add one with `cluster add`, or that site cannot continue its keys."),
-            )
-        });
-        late.chain(narrow).collect()
-    }
-
     /// Orders the nodes of another set for a request that any of them can take: those in this zone first, and remote ones last.
     /// Returns how many are as good as the first.
-    pub(crate) fn put_nearest_first(&self, set: u16, nodes: &mut [Advertised]) -> usize {
+    pub fn put_nearest_first(&self, set: u16, nodes: &mut [Advertised]) -> usize {
         let answers = self.zone().map(|_| self.survey.answers());
         let Some(state) = answers.as_ref().and_then(|answers| answers.get(&Some(set))) else {
             return nodes.len();
@@ -173,34 +137,34 @@ impl Node {
     }
 
     /// Connects this member with its set, once.
-    pub(crate) fn share_zones(&self, set: Weak<dyn ZonedSet>) {
+    pub fn share_zones(&self, set: Weak<dyn ZonedSet>) {
         self.zones.set.get_or_init(|| set);
     }
 
     /// `None` outside a replica set.
-    pub(crate) fn zoned_set(&self) -> Option<Arc<dyn ZonedSet>> {
+    pub fn zoned_set(&self) -> Option<Arc<dyn ZonedSet>> {
         self.zones.set.get()?.upgrade()
     }
 
-    pub(crate) fn note_superseded(&self) {
+    pub fn note_superseded(&self) {
         self.zones.superseded.get_or_init(|| ());
     }
 
     /// Whether its replica set was recovered without it.
-    pub(crate) fn is_superseded(&self) -> bool {
+    pub fn is_superseded(&self) -> bool {
         self.zones.superseded.get().is_some()
     }
 
     /// Asks the server to start again, because a recovery has changed the role of its directory.
-    pub(crate) fn request_restart(&self) {
+    pub fn request_restart(&self) {
         self.zones.restart.send_replace(true);
     }
 
-    pub(crate) fn is_restart_requested(&self) -> bool {
+    pub fn is_restart_requested(&self) -> bool {
         *self.zones.restart.borrow()
     }
 
-    pub(crate) async fn until_restart_is_requested(&self) {
+    pub async fn until_restart_is_requested(&self) {
         self.zones.restart.subscribe().wait_for(|is_requested| *is_requested).await.ok();
     }
 }

@@ -71,7 +71,7 @@ impl History {
 impl Node {
     /// Adds the last second to the history. Called every [`History::EVERY`].
     pub fn sample_traffic(&self) {
-        let stats = self.reported_stats();
+        let stats = self.storage.reported_stats();
         let totals = self.totals(&stats);
         let mut state = self.traffic().history.lock();
         state.end = Some(self.now());

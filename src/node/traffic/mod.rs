@@ -42,6 +42,8 @@ pub struct Traffic {
     /// Statistics for each second.
     pub history: History,
     pub(crate) unread: unread::Unread,
+    /// The syncs of the Raft log, which the writes of a member wait for.
+    pub(crate) ledger_sync_times: Arc<Histogram>,
     http: OnceLock<Arc<Requests>>,
     redis: OnceLock<Arc<Counters>>,
 }
@@ -51,6 +53,7 @@ impl Default for Traffic {
         let (hot_keys, slow_log, history, unread, http, redis) = Default::default();
         Traffic {
             acknowledgements: Histogram::of_times(Duration::from_micros(50)),
+            ledger_sync_times: Arc::new(Histogram::of_times(Duration::from_micros(50))),
             hot_keys,
             slow_log,
             history,
@@ -92,9 +95,9 @@ impl Node {
     /// How long each sync of the log, and of a member's Raft log, took, in nanoseconds.
     pub fn sync_times(&self) -> Distribution {
         let mut times = self.engine.sync_times();
-        times.and(&self.ledger_sync_times.read());
+        times.and(&self.traffic.ledger_sync_times.read());
         // Empty: a log in memory counts as none.
-        if self.is_member_without_disk() { times.since(&times) } else { times }
+        if self.storage.is_member_without_disk() { times.since(&times) } else { times }
     }
 
     /// How many frames each group of the log had.

@@ -84,7 +84,7 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
             if let Some(sizing) =
                 report.and_then(|report| report.sizing.clone()).filter(|_| !handlers.is_primary())
             {
-                handlers.node.set_sizing(sizing);
+                handlers.node.topology().set_sizing(sizing);
             }
             let has_restarted = report
                 .is_some_and(|report| run.replace(report.run).is_some_and(|before| before != report.run));

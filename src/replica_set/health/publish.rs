@@ -82,13 +82,13 @@ impl PeerHandlers {
             damage: Some(self.node.stats().scrub)
                 .filter(|scrub| scrub.is_damaged())
                 .and_then(|scrub| scrub.last_damage),
-            stuck: self.node.stuck_thread(),
+            stuck: self.node.monitor().stuck_thread(),
             halted: self.node.stats().halted,
             is_ineligible: !self.consensus.may_lead(),
             redeliver: Some(self.redeliver.clone()),
             resp: self.node.names().resp.clone(),
             sentinel: self.sentinel,
-            zone: self.node.zone().cloned(),
+            zone: self.node.topology().zone().cloned(),
             recovered_by: [].into(),
             disk: self.disk(),
             disk_capacity: self.node.engine().disk_capacity(),
@@ -97,16 +97,16 @@ impl PeerHandlers {
             durable: durable.index,
             durable_term: durable.term,
             applied: self.node.stats().durable.0,
-            flags: self.node.flags(),
-            max_resident: self.node.tier_stats().map(|tier| tier.max_resident),
+            flags: self.node.live().flags(),
+            max_resident: self.node.storage().tier_stats().map(|tier| tier.max_resident),
             allows_one: self.node.replication().leader_lease().allows_one(),
-            format: self.node.format_version(),
+            format: self.node.config().format_version(),
             clock_ms: Some(self.node.engine().moment().now().0),
             skew: Default::default(),
             fault,
             sees: self.links.reports.seen(),
-            sizing: self.data.leads().and_then(|_| self.node.sizing()),
-            operations: self.node.own_operations(),
+            sizing: self.data.leads().and_then(|_| self.node.topology().sizing()),
+            operations: self.node.monitor().own_operations(),
             primary: None,
         }
     }
@@ -155,7 +155,8 @@ impl PeerHandlers {
 pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
     let (consensus, mut roles) = (&handlers.consensus, handlers.consensus.roles());
     let mut publisher = Publisher::new(handlers.clone(), hello);
-    let mut may_be_superseded = consensus.has_history() && !handlers.node.stored_zones().is_empty();
+    let mut may_be_superseded =
+        consensus.has_history() && !handlers.node.topology().stored_zones().is_empty();
     loop {
         let role = roles.now();
         if matches!(role, Role::Stopped { .. }) {
@@ -169,7 +170,7 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
         let is_reluctant = handlers.disk().problem(consensus.timing()).is_some()
             || handlers.data.is_resigning()
             || handlers.node.stats().halted.is_some()
-            || handlers.node.stuck_thread().is_some();
+            || handlers.node.monitor().stuck_thread().is_some();
         let is_unable = matches!(role, Role::Leader { .. }) && handlers.data.leads().is_none();
         let mut answers = handlers.links.reports.fresh();
         // Remote members are no part of the majority that must confirm this one.
@@ -323,7 +324,7 @@ impl Publisher {
     /// Tells the node when it has last heard its primary, and last had all of its data.
     fn publish_contact(&self, primary: &Address) {
         let PeerHandlers { node, consensus, .. } = &*self.handlers;
-        let at = |since| node.monotonic().saturating_sub(since);
+        let at = |since| node.storage().monotonic().saturating_sub(since);
         let (heard_at, current_at) = (consensus.since_leader().map(at), consensus.since_current().map(at));
         node.replication()
             .report(primary, |upstream| (upstream.heard_at, upstream.current_at) = (heard_at, current_at));
@@ -388,7 +389,7 @@ impl Publisher {
         };
         let lsn = node.engine().config_lsn();
         self.stored.take_if(|(known, _)| *known != lsn);
-        let (_, stored) = self.stored.get_or_insert_with(|| (lsn, node.stored_settings()));
+        let (_, stored) = self.stored.get_or_insert_with(|| (lsn, node.live().stored_settings()));
         let disk = facts.disk(facts.own);
         let reports = self.handlers.links.reports.all().into_iter();
         let sentinels = reports.filter_map(|(id, answered)| Some((id, answered.report?.sentinel?)));

@@ -31,12 +31,12 @@ pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
         }
         node.replication().set_removed(is_removed);
     };
-    let mut is_noted =
-        !node.is_memory_only() && node.read_note(NOTE).is_ok_and(|note| note.as_ref() == Some(&own));
+    let mut is_noted = !node.storage().is_memory_only()
+        && node.storage().read_note(NOTE).is_ok_and(|note| note.as_ref() == Some(&own));
     let (mut is_removed, mut ask_at) = (is_noted, Instant::now());
     loop {
         // The note comes first, so that a removal which the status has shown survives a crash.
-        if is_noted != is_removed && !node.is_memory_only() {
+        if is_noted != is_removed && !node.storage().is_memory_only() {
             let (writer, text) = (node.clone(), if is_removed { own.clone() } else { String::new() });
             let mut write = pin!(run_blocking(move || Ok(writer.write_note(NOTE, &text))));
             let written = match timeout(handlers.consensus.timing().election, &mut write).await {

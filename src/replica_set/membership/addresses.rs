@@ -149,7 +149,7 @@ pub(crate) async fn adopt(handlers: Arc<PeerHandlers>) {
         let members = handlers.consensus.members();
         if members != remembered {
             let (node, current) = (handlers.node.clone(), members.clone());
-            if let Ok(Ok(())) = spawn_blocking(move || node.remember_addresses(&current)).await {
+            if let Ok(Ok(())) = spawn_blocking(move || node.topology().remember_addresses(&current)).await {
                 remembered = members;
             }
         }

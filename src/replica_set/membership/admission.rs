@@ -157,7 +157,8 @@ impl PeerHandlers {
     }
 
     fn check_limits(&self, hello: &Hello, address: &Address) -> Result<()> {
-        let flags = Limits { max_memory: self.node.flags().max_bytes, ..Limits::of(self.node.settings()) };
+        let flags =
+            Limits { max_memory: self.node.live().flags().max_bytes, ..Limits::of(self.node.settings()) };
         let in_force = Limits { max_memory: self.node.stats().max_bytes, ..flags };
         let refusal =
             |limits| Hello { id: self.consensus.id(), limits, ..Hello::default() }.refusal(hello, address);

@@ -154,8 +154,11 @@ impl PeerHandlers {
         if id == self.consensus.id() {
             return Err(Error::invalid(format!("{name} {IS_PRIMARY}")));
         }
-        let _progress =
-            self.node.operations.begin(Kind::RemoveMember, format!("removing {}", members[&id].name));
+        let _progress = self
+            .node
+            .monitor()
+            .operations
+            .begin(Kind::RemoveMember, format!("removing {}", members[&id].name));
         self.consensus.remove(id, VOTERS_MIN).await.map(drop).map_err(failed)
     }
 }

@@ -284,7 +284,8 @@ pub(crate) async fn trim_when_voting(handlers: Arc<PeerHandlers>) {
     {
         ticks(PROMOTE_EVERY).await;
     }
-    let (vfs, dir, id) = (handlers.node.vfs(), handlers.node.data_dir().to_owned(), handlers.consensus.id());
+    let (vfs, dir, id) =
+        (handlers.node.storage().vfs(), handlers.node.data_dir().to_owned(), handlers.consensus.id());
     let trim = move || match Healing::load(&*vfs, &dir, id)? {
         Some(healing) => {
             Quarantine::of(&*vfs, &dir, healing.damaged_id).trim(&healing.file).map_err(Error::from_engine)

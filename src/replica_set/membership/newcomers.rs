@@ -98,7 +98,7 @@ impl PeerHandlers {
         let (term, members) = (self.primary_term().ok_or_else(lost_lead)?, self.consensus.members());
         let mut state = self.newcomers.state();
         if state.term.replace(term) != Some(term) {
-            state.joins = self.node.stored_joins();
+            state.joins = self.node.config().stored_joins();
             state.catch_ups.clear();
             state.undone.clear();
         }
@@ -137,7 +137,7 @@ impl PeerHandlers {
 
     async fn store_joins(&self) -> Result<()> {
         let joins = self.newcomers.state().joins.clone();
-        match self.node.store_joins(joins).await {
+        match self.node.config().store_joins(joins).await {
             // A member with a larger disk may be the remedy. Each later step tries again.
             Err(error) if error.code() == Code::StorageFull => Ok(()),
             stored => stored,
@@ -204,7 +204,7 @@ impl PeerHandlers {
         let catch_up = state.catch_ups.entry(id).or_insert_with(begin);
         let obstacle = match self.consensus.follows(id) {
             true => None,
-            false => catch_up.observe(id, facts, self.node.stores_joins()),
+            false => catch_up.observe(id, facts, self.node.config().stores_joins()),
         };
         (catch_up.progress.clone(), obstacle)
     }

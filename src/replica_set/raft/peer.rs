@@ -23,7 +23,6 @@ use openraft::{
     },
     type_config::alias::SmSnapshotOf,
 };
-
 use tokio::time::sleep;
 
 use super::{

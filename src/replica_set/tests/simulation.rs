@@ -356,7 +356,7 @@ fn a_write_that_waits_for_the_disk_of_the_primary_survives_its_power_cut() {
         for key in ["first", "second"] {
             let mut barrier = AckBarrier::default();
             node.engine().put(key, Write::new(b"1")).unwrap().defer(&mut barrier);
-            set.network.courier.block_on(node.wait_for_own_disk(barrier)).unwrap();
+            set.network.courier.block_on(node.log().wait_for_own_disk(barrier)).unwrap();
         }
         set.end_member(primary, &Death::PowerCut(Choice::None));
 

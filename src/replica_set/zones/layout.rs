@@ -22,10 +22,13 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub fn of(node: &Node, consensus: &Consensus, reports: &Reports) -> Layout {
-        let stored = node.stored_zones();
+        let stored = node.topology().stored_zones();
         let zone_of = |id: u64| {
-            let reported =
-                if id == consensus.id() { node.zone().cloned() } else { reports.zone(id).flatten() };
+            let reported = if id == consensus.id() {
+                node.topology().zone().cloned()
+            } else {
+                reports.zone(id).flatten()
+            };
             (id, reported.or_else(|| stored.members.get(&id).cloned()))
         };
         let zones = consensus.members().into_keys().map(zone_of).collect();

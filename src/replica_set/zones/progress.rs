@@ -37,21 +37,28 @@ impl Reporter {
         let node = &handlers.node;
         let problem = if handlers.is_stopped_for_recovery() {
             "it has stopped, and waits for the next step"
-        } else if node.pending_recovery(handlers.consensus.id()).is_some() && !handlers.data.is_copying() {
+        } else if node.topology().pending_recovery(handlers.consensus.id()).is_some()
+            && !handlers.data.is_copying()
+        {
             "its new set has no primary; if the old site is back, empty this node and add it there instead"
         } else {
             self.recovery = None;
             return;
         };
         let zone = handlers.layout().zones.remove(&handlers.consensus.id());
-        let zone = zone.or_else(|| node.zone().cloned()).unwrap_or_default();
-        let begin =
-            || node.operations.begin(Kind::Recovery, format!("recovering {} in zone {zone}", node.name()));
+        let zone = zone.or_else(|| node.topology().zone().cloned()).unwrap_or_default();
+        let begin = || {
+            node.monitor()
+                .operations
+                .begin(Kind::Recovery, format!("recovering {} in zone {zone}", node.log().name()))
+        };
         self.recovery.get_or_insert_with(begin).block(problem, Some(recover_again(&zone)));
         // The startup finds out whether the recovery has taken place.
-        if node.since_recovery_step().is_some_and(|idle| idle > UNDO_AFTER) && !node.is_restart_requested() {
+        if node.topology().since_recovery_step().is_some_and(|idle| idle > UNDO_AFTER)
+            && !node.topology().is_restart_requested()
+        {
             tracing::warn!("the recovery does not continue, so this member restarts");
-            node.request_restart();
+            node.topology().request_restart();
         }
     }
 
@@ -71,7 +78,7 @@ impl Reporter {
         let switch = self.switch.get_or_insert_with(|| {
             let description = format!("switching the zones ({policy})");
             Switch {
-                progress: handlers.node.operations.begin(Kind::ZoneSwitch, description),
+                progress: handlers.node.monitor().operations.begin(Kind::ZoneSwitch, description),
                 revision,
                 voters,
                 lag_bytes: u64::MAX,

@@ -23,13 +23,17 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
     let end = tail.last.map_or(node.stats().appended, |(lsn, _)| lsn);
     let kept = founded_at.map_or(end, Lsn);
     let plan = RecoveryPlan { lsn: kept.0, ..proposal.plan.clone() };
-    node.store_proposal(Proposal { plan: plan.clone(), known: proposal.known.clone(), is_accepted: true })?;
+    node.topology().store_proposal(Proposal {
+        plan: plan.clone(),
+        known: proposal.known.clone(),
+        is_accepted: true,
+    })?;
     // A term has one primary, so this tail is a prefix of the founder's log. One of an earlier term may not be.
     if tail.last.is_some() && end.term() == kept.term() && end <= kept {
         engine.follow(&tail.frames).map_err(Error::from_engine)?;
     }
     engine.sync_log().map_err(Error::from_engine)?;
-    Proposal::change_role(&plan, &*node.vfs(), node.data_dir())
+    Proposal::change_role(&plan, &*node.storage().vfs(), node.data_dir())
 }
 
 /// Whether the ledger has ever had an entry. Raft must not run yet.
@@ -37,10 +41,10 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
 /// # Errors
 /// If the data directory cannot be read or written.
 pub(crate) fn has_formed(node: &Node) -> Result<bool> {
-    if !Ledger::exists(&*node.vfs(), node.data_dir()).map_err(Error::from_engine)? {
+    if !Ledger::exists(&*node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)? {
         return Ok(false);
     }
-    let (_, found) = Ledger::open(node.vfs(), node.data_dir()).map_err(Error::from_engine)?;
+    let (_, found) = Ledger::open(node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
     Ok(!found.entries.is_empty() || found.purged.is_some())
 }
 
@@ -49,8 +53,8 @@ async fn read_tail(node: &Node) -> Result<Tail> {
     if node.engine().count(0).is_err() {
         return Ok(Tail::default());
     }
-    let (_, found) = Ledger::open(node.vfs(), node.data_dir()).map_err(Error::from_engine)?;
+    let (_, found) = Ledger::open(node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
     let groups = raft::groups(&found.entries)
         .map_err(|e| Error::new(Code::CorruptRecord, format!("the ledger cannot be read: {e}")))?;
-    Tail::of(node, groups.into_iter().map(|group| group.frames).collect()).await
+    Tail::of(node.engine(), groups.into_iter().map(|group| group.frames).collect()).await
 }

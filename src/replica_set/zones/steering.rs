@@ -18,19 +18,21 @@ use crate::{
 /// Runs on every member, because a new primary must know for how long the others have been healthy.
 pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
     let mut steering =
-        Steering { followed: handlers.node.stored_zones().policy.revision, ..Steering::default() };
+        Steering { followed: handlers.node.topology().stored_zones().policy.revision, ..Steering::default() };
     let mut reporter = Reporter::new(steering.followed);
     loop {
         reporter.follow_recovery(&handlers);
         ticks(REPORT_EVERY).await;
-        let (zones, stored) = (handlers.layout().zones, handlers.node.stored_zones());
+        let (zones, stored) = (handlers.layout().zones, handlers.node.topology().stored_zones());
         if zones.is_empty() && stored.is_empty() {
             continue;
         }
         if handlers.is_primary() && zones != stored.members {
             let node = handlers.node.clone();
-            if let Err(error) =
-                run_blocking(move || node.store_member_zones(zones).map(|stored| node.request(stored))).await
+            if let Err(error) = run_blocking(move || {
+                node.topology().store_member_zones(zones).map(|stored| node.request(stored))
+            })
+            .await
             {
                 tracing::debug!("the zones of the members are not stored yet: {error}");
             }

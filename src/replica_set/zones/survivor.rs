@@ -61,7 +61,7 @@ impl ZonedSet for PeerHandlers {
 
     fn recover(&self, step: RecoveryStep) -> BoxFuture<'_, Result<Survivor>> {
         Box::pin(async move {
-            if self.node.is_restart_requested() {
+            if self.node.topology().is_restart_requested() {
                 return Err(unable("it is restarting"));
             }
             match step {
@@ -69,7 +69,7 @@ impl ZonedSet for PeerHandlers {
                 RecoveryStep::Stop(attempt) => self.stop_for_recovery(attempt).await?,
                 RecoveryStep::Store(attempt, plan) => self.store_plan(attempt, *plan).await?,
                 RecoveryStep::Restart(attempt) => {
-                    self.in_attempt(attempt).await.map(|_turn| self.node.restart_with_mandate())?
+                    self.in_attempt(attempt).await.map(|_turn| self.node.topology().restart_with_mandate())?
                 }
             }
             self.as_survivor().await
@@ -106,15 +106,17 @@ impl PeerHandlers {
 
     async fn as_survivor(&self) -> Result<Survivor> {
         let (node, facts) = (&self.node, self.facts());
-        let (engine, plan) = (node.engine(), node.recovery_plan());
+        let (engine, plan) = (node.engine(), node.topology().recovery_plan());
         let (mut members, mut zones) = (facts.members, facts.layout.zones);
         // Raft learns them only when the founder invites the others.
         if let Some(plan) = plan.filter(|plan| plan.id == facts.own && members.len() < 2) {
             members.clone_from(&plan.set.members);
             zones = members.keys().filter_map(|id| Some((*id, plan.policy.primary.clone()?))).collect();
         }
-        let defect = match (engine.count(0), check_format(node.format_version())) {
-            _ if node.is_memory_only() => Some("it has no disk: export its data instead".to_owned()),
+        let defect = match (engine.count(0), check_format(node.config().format_version())) {
+            _ if node.storage().is_memory_only() => {
+                Some("it has no disk: export its data instead".to_owned())
+            }
             (Err(error), _) => Some(error.to_string()),
             (_, Err(error)) => Some(error.detail().to_owned()),
             _ => node.stats().halted,
@@ -123,17 +125,17 @@ impl PeerHandlers {
         // The log of a primary may wait for a quorum.
         let tail = match groups.is_empty() || defect.is_some() || self.is_primary() {
             true => Tail::default(),
-            false => Tail::of(node, groups.into_iter().map(|group| group.frames).collect()).await?,
+            false => Tail::of(node.engine(), groups.into_iter().map(|group| group.frames).collect()).await?,
         };
         let last_write = tail.last.map_or_else(|| engine.last_frame_at(), |(_, at)| at);
         let mut nodes = plan.map(|plan| plan.nodes.clone()).unwrap_or_default();
         // Its old site may be back.
-        if let Some(proposal) = node.pending_recovery(facts.own).and(node.proposal()) {
+        if let Some(proposal) = node.topology().pending_recovery(facts.own).and(node.topology().proposal()) {
             nodes.extend_from_slice(&proposal.known);
         }
         Ok(Survivor {
             id: facts.own,
-            planned_base: node.proposal().map_or(0, |proposal| proposal.plan.base()),
+            planned_base: node.topology().proposal().map_or(0, |proposal| proposal.plan.base()),
             zone: zones.get(&facts.own).cloned(),
             data_set: show_id(engine.data_set().map_err(Error::from_engine)?.id),
             members,
@@ -156,7 +158,7 @@ impl PeerHandlers {
                 .min()
                 .map(|span| span.as_millis() as u64),
             nodes,
-            ..node.surviving_config(facts.own, &tail)?
+            ..node.topology().surviving_config(facts.own, &tail)?
         })
     }
 
@@ -172,7 +174,7 @@ impl PeerHandlers {
 
     async fn stop_for_recovery(&self, attempt: u64) -> Result<()> {
         *self.recovery.lock().await = Some(attempt);
-        self.node.note_recovery_step();
+        self.node.topology().note_recovery_step();
         self.withdraw(STOPPED);
         let data = self.data.clone();
         let stopped = async {
@@ -191,7 +193,7 @@ impl PeerHandlers {
     async fn in_attempt(&self, attempt: u64) -> Result<MutexGuard<'_, Option<u64>>> {
         let turn = self.recovery.lock().await;
         if *turn == Some(attempt) {
-            self.node.note_recovery_step();
+            self.node.topology().note_recovery_step();
             Ok(turn)
         } else {
             Err(unable("it has restarted, or another recovery is running"))
@@ -204,34 +206,41 @@ impl PeerHandlers {
             return Err(unable("its log has grown since it stopped"));
         }
         // The founder of an interrupted attempt may return, and call this node by the id that it planned.
-        let proposal = node.proposal();
-        for earlier in node.recovery_plan().into_iter().chain(proposal.iter().map(|earlier| &earlier.plan)) {
+        let proposal = node.topology().proposal();
+        for earlier in
+            node.topology().recovery_plan().into_iter().chain(proposal.iter().map(|earlier| &earlier.plan))
+        {
             plan.former_ids.extend(earlier.former_ids.iter().chain([&earlier.id]));
         }
         if !plan.is_sound() {
             return Err(Error::invalid("the plan contradicts itself"));
         }
         let known = self.as_survivor().await?.named();
-        run_blocking(move || node.store_proposal(Proposal { plan, known, is_accepted: false })).await
+        run_blocking(move || node.topology().store_proposal(Proposal { plan, known, is_accepted: false }))
+            .await
     }
 
     /// These members have founded the set again. If this one cannot follow them, it restarts as a detached copy.
     pub(crate) async fn yield_to(&self, survivors: &BTreeSet<u64>) {
-        let has_diverged = self.node.proposal().is_some_and(|proposal| self.node.has_outgrown(&proposal));
+        let has_diverged = self
+            .node
+            .topology()
+            .proposal()
+            .is_some_and(|proposal| self.node.topology().has_outgrown(&proposal));
         if survivors.contains(&self.consensus.id()) && !has_diverged {
             return self.withdraw(STOPPED);
         }
         self.withdraw(SUPERSEDED);
-        self.node.note_superseded();
+        self.node.topology().note_superseded();
         // All survivors answer at once, and the file has one writer.
         let _turn = self.recovery.lock().await;
         let node = self.node.clone();
         match run_blocking(move || {
-            Origin::Detached(SUPERSEDED.to_owned()).save(&*node.vfs(), node.data_dir(), None)
+            Origin::Detached(SUPERSEDED.to_owned()).save(&*node.storage().vfs(), node.data_dir(), None)
         })
         .await
         {
-            Ok(()) => self.node.request_restart(),
+            Ok(()) => self.node.topology().request_restart(),
             Err(error) => tracing::debug!("this member is not detached yet: {error}"),
         }
     }
@@ -243,9 +252,9 @@ pub(crate) struct FormerMember(Report);
 impl FormerMember {
     /// `None` if this node had no such id, or the new set has not begun: a recovery that is undone must not stop the old site.
     pub fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
-        let plan = node.recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
+        let plan = node.topology().recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
         let is_founded = plan.has_begun_by(node.stats().durable)
-            || !plan.is_founder() && node.proposal().is_some_and(|proposal| proposal.is_accepted);
+            || !plan.is_founder() && node.topology().proposal().is_some_and(|proposal| proposal.is_accepted);
         is_founded.then(|| {
             Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() }))
         })

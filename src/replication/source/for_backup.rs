@@ -62,13 +62,13 @@ impl Source {
     /// As [`status`](Self::status).
     pub(crate) async fn status_for_backup(&self) -> Result<(Status, ForBackup)> {
         let (node, engine) = (&self.node, self.engine());
-        node.wait_for_lease().await;
+        node.log().wait_for_lease().await;
         let staleness = node.staleness();
         let mut status = self.status().await?;
         if staleness.is_some() {
             role_name(Role::Replica).clone_into(&mut status.role);
         }
-        let placement = match (node.placement(), node.common().await?) {
+        let placement = match (node.placement(), node.topology().common().await?) {
             (Some(placement), Some(common)) => {
                 Some(Placement { own: placement.own, map: common.map, frozen: [].into() })
             }
@@ -77,16 +77,16 @@ impl Source {
         let more = ForBackup {
             is_reported: true,
             placement,
-            is_fenced: node.is_fenced(),
+            is_fenced: node.topology().is_fenced(),
             staleness_ms: staleness.map_or(0, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             snapshot_written: engine.checkpoint_progress(),
             snapshot_steps: engine.snapshot_steps(),
             snapshot_failures: engine.checkpoint_failures(),
             snapshot_failure: engine.checkpoint_failure(),
             is_damaged: node.stats().scrub.is_damaged(),
-            clock_lag: node.clock_lag(),
+            clock_lag: node.config().clock_lag(),
             now_ms: engine.now().0,
-            format_version: node.format_version(),
+            format_version: node.config().format_version(),
         };
         Ok((status, more))
     }

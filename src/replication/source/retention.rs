@@ -120,7 +120,7 @@ impl Source {
 
     /// Keeps a snapshot for a reader without a lease, until it asks for the log.
     pub(crate) fn await_log_request(&self, begin: Lsn) {
-        let patience = if self.node.is_memory_only() { LOAD_MAX_IN_MEMORY } else { LOAD_MAX };
+        let patience = if self.node.storage().is_memory_only() { LOAD_MAX_IN_MEMORY } else { LOAD_MAX };
         self.retained().snapshots.entry(begin).and_modify(|kept| kept.patience = patience);
     }
 
@@ -164,8 +164,12 @@ impl Source {
             kept.used_at = Instant::now();
         }
         let backup = terms.backup.map(|now| {
-            let begin =
-                || self.node.operations.begin(Kind::Backup, format!("backing up node {}", self.node.name()));
+            let begin = || {
+                self.node
+                    .monitor()
+                    .operations
+                    .begin(Kind::Backup, format!("backing up node {}", self.node.log().name()))
+            };
             let progress = backup.unwrap_or_else(begin);
             progress.set_bytes(now.done, now.left);
             if before.backup.is_some_and(|before| before.steps < now.steps) {

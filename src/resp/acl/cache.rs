@@ -49,9 +49,9 @@ mod tests {
         let define = |rules: &str| {
             let users =
                 [("ann".to_owned(), User { selectors: vec![rules.to_owned()], ..User::open() })].into();
-            node.configure_users(Definitions { users, ..Definitions::default() }, false).unwrap();
+            node.access().configure_users(Definitions { users, ..Definitions::default() }, false).unwrap();
         };
-        let log_in = || cache.of(&node.log_in("ann", b"", [127, 0, 0, 1].into()).unwrap());
+        let log_in = || cache.of(&node.access().log_in("ann", b"", [127, 0, 0, 1].into()).unwrap());
         define("~a");
         assert!(Arc::ptr_eq(&log_in(), &log_in()));
         define("~b");

@@ -56,7 +56,7 @@ pub fn acl<'a>(
                 let settings = Some(&shared.options.users).filter(|settings| settings.file.is_some());
                 let settings =
                     settings.ok_or(Fail::text("ERR This instance is not configured to use an ACL file."))?;
-                shared.node.load_users(by, settings.read()?).await?;
+                shared.node.access().load_users(by, settings.read()?).await?;
                 reply.ok();
             }
             _ => return describe(shared, session, args, reply),
@@ -67,8 +67,8 @@ pub fn acl<'a>(
 }
 
 fn refuse_api_keys<'n>(node: &Node, mut names: impl Iterator<Item = &'n str>) -> Done {
-    let keys = HashSet::<_>::from_iter(node.grants()?.into_iter().map(|grant| grant.name));
-    if let Some(name) = names.find(|name| keys.contains(*name) && node.user(name).is_none()) {
+    let keys = HashSet::<_>::from_iter(node.access().grants()?.into_iter().map(|grant| grant.name));
+    if let Some(name) = names.find(|name| keys.contains(*name) && node.access().user(name).is_none()) {
         return Err(Fail::error(format_args!(
             "'{name}' is an API key: see `emberkeep key add` and `key revoke`"
         )));
@@ -82,27 +82,31 @@ async fn set_user(shared: &Shared, by: &Pass, args: Args<'_>) -> Done {
     if args.bytes() > RULES_LEN_MAX {
         return Err(Fail::error(format_args!("the rules are too long, max={RULES_LEN_MAX}")));
     }
-    node.change_users(by, |users| {
-        let user = user_rules::apply(
-            node.user_in(users, name).unwrap_or_default(),
-            args.from(3).iter(),
-            shared.options.users.has_channels,
-        );
-        let user = user.map_err(|Refused(rule, why)| match why {
-            UNMATCHED => Fail::error(format_args!("{why} starting at '{rule}'.")),
-            _ => Fail::error(format_args!("Error in ACL SETUSER modifier '{rule}': {why}")),
-        })?;
-        // `ACL LIST` could not show where such a selector ends. One from a file must not block a revocation.
-        let is_known = |rules| users.all.get(name).is_some_and(|old| old.selectors.contains(rules));
-        if user.selectors.iter().skip(1).any(|rules| rules.contains(") ") && !is_known(rules)) {
-            return Err(Fail::error(
-                "a rule inside a selector cannot end with a parenthesis: write [)] in a pattern",
-            ));
-        }
-        users.put(name, User { overrides_keys: name == DEFAULT_USER && node.has_closing_key(), ..user });
-        Ok(())
-    })
-    .await
+    node.access()
+        .change_users(by, |users| {
+            let user = user_rules::apply(
+                node.access().user_in(users, name).unwrap_or_default(),
+                args.from(3).iter(),
+                shared.options.users.has_channels,
+            );
+            let user = user.map_err(|Refused(rule, why)| match why {
+                UNMATCHED => Fail::error(format_args!("{why} starting at '{rule}'.")),
+                _ => Fail::error(format_args!("Error in ACL SETUSER modifier '{rule}': {why}")),
+            })?;
+            // `ACL LIST` could not show where such a selector ends. One from a file must not block a revocation.
+            let is_known = |rules| users.all.get(name).is_some_and(|old| old.selectors.contains(rules));
+            if user.selectors.iter().skip(1).any(|rules| rules.contains(") ") && !is_known(rules)) {
+                return Err(Fail::error(
+                    "a rule inside a selector cannot end with a parenthesis: write [)] in a pattern",
+                ));
+            }
+            users.put(
+                name,
+                User { overrides_keys: name == DEFAULT_USER && node.access().has_closing_key(), ..user },
+            );
+            Ok(())
+        })
+        .await
 }
 
 async fn delete_users(node: &Arc<Node>, by: &Pass, names: Args<'_>) -> Result<i64, Fail> {
@@ -111,7 +115,9 @@ async fn delete_users(node: &Arc<Node>, by: &Pass, names: Args<'_>) -> Result<i6
         return Err(Fail::text("ERR The 'default' user cannot be removed"));
     }
     refuse_api_keys(node, names())?;
-    node.change_users(by, |users| Ok(names().filter_map(|name| users.all.remove(name)).count() as i64)).await
+    node.access()
+        .change_users(by, |users| Ok(names().filter_map(|name| users.all.remove(name)).count() as i64))
+        .await
 }
 
 /// The API keys and those of `users` that a client may see. A key other than an admin's sees only itself, and no hash of a key is shown.
@@ -120,15 +126,15 @@ fn visible(node: &Node, own: &Permissions, users: Vec<String>) -> Result<Vec<(Us
     if let Some(grant) = own.api_key.clone().filter(|_| !own.is_unlimited) {
         return Ok(vec![of_key(grant)]);
     }
-    let users = users
-        .iter()
-        .filter_map(|name| node.user(name).map(|user| (user.clone(), Permissions::of_user(name, &user))));
-    Ok(node.grants()?.into_iter().map(Arc::new).map(of_key).chain(users).collect())
+    let users = users.iter().filter_map(|name| {
+        node.access().user(name).map(|user| (user.clone(), Permissions::of_user(name, &user)))
+    });
+    Ok(node.access().grants()?.into_iter().map(Arc::new).map(of_key).chain(users).collect())
 }
 
 /// The subcommands that change no user.
 fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let all = || visible(&shared.node, &session.permissions, shared.node.user_names());
+    let all = || visible(&shared.node, &session.permissions, shared.node.access().user_names());
     let named = || {
         let found =
             visible(&shared.node, &session.permissions, vec![String::from_utf8_lossy(&args[2]).into_owned()]);

@@ -178,7 +178,7 @@ pub fn flushall(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 /// A flush waits until the moves of this set are cancelled. They begin again afterwards.
 fn cancel_moves(keys: &Keys<'_, '_>) -> Done {
     if keys.session.known_placement().is_some_and(Placement::is_changing) {
-        keys.shared.node.wish_to_flush();
+        keys.shared.node.topology().wish_to_flush();
         return Err(Fail::Moving);
     }
     Ok(())

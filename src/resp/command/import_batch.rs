@@ -38,7 +38,7 @@ pub fn run_with(
     mut repeat: impl FnMut(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done,
 ) -> Done {
     let [id, shard, from, to] = [1, 2, 3, 4].map(|at| String::from_utf8_lossy(&args[at]));
-    keys.shared.node.advance_import(keys.tx, &id, &shard, [&from, &to])?;
+    keys.shared.node.import_mode().advance_import(keys.tx, &id, &shard, [&from, &to])?;
     keys.session.client.imports.store(true, Relaxed);
     let (bytes, selected) =
         (Vec::from_iter(args.from(5).iter()).concat(), std::mem::take(&mut keys.namespace));

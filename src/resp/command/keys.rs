@@ -163,7 +163,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     /// The time from which a TTL is reported. Not behind the system clock, from which a client may have computed the deadline;
     /// but within a transaction the time stands still.
     pub fn now_for_ttl(&self) -> UnixMillis {
-        if self.is_shared() { self.now() } else { self.now().max(self.shared.node.wall_clock()) }
+        if self.is_shared() { self.now() } else { self.now().max(self.shared.node.storage().wall_clock()) }
     }
 
     /// A random number. The log gets what it has chosen.

@@ -76,7 +76,7 @@ pub fn migrate<'a>(
         let timeout = Duration::from_millis(
             u64::try_from(int(&args[5])?).ok().filter(|millis| *millis > 0).unwrap_or(1000),
         );
-        if !options.copies && shared.node.is_importing() {
+        if !options.copies && shared.node.import_mode().is_importing() {
             return Err(Fail::IMPORTING);
         }
         // A second migration of a key would find it gone, and delete it on the target too.

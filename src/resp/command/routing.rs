@@ -35,7 +35,7 @@ pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Do
         (Some(slot), None) => Some(slot),
     };
     let node = &control.shared.node;
-    let throttle = node.throttle();
+    let throttle = node.topology().throttle();
     if !std::mem::take(&mut session.has_turn) && throttle.is_on() && command.needs == Right::Writer {
         // A script that names no key may write to any slot.
         let is_covered = slot.map_or(matches!(command.run, Run::Script), |slot| throttle.covers(slot));
@@ -45,18 +45,18 @@ pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Do
     }
     let Some(slot) = slot else {
         // FLUSHALL and SCAN use keys without naming one.
-        let is_refused = node.is_fenced() && (command.reads_keys() || command.writes());
+        let is_refused = node.topology().is_fenced() && (command.reads_keys() || command.writes());
         return if is_refused { Err(Fail::Moving) } else { Ok(()) };
     };
     let Some(placement) = session.known_placement() else { return Ok(()) };
     match node.owner(placement, slot) {
-        Owner::Undecided => match node.refuse_detached(NOT_IN_COPY) {
+        Owner::Undecided => match node.topology().refuse_detached(NOT_IN_COPY) {
             // Not CLUSTERDOWN, which clients retry.
             Err(error) => Err(Fail::Text(format!("ERR {}", error.detail()).into())),
             Ok(()) => Err(Fail::Moving),
         },
         Owner::Other(_, set) => Err(moved(slot, node.way_to(&set.nodes).as_ref())),
-        Owner::Own if node.role() == Role::Primary || node.is_detached() => Ok(()),
+        Owner::Own if node.role() == Role::Primary || node.topology().is_detached() => Ok(()),
         Owner::Own if session.reads_replica && (command.reads_keys() || command.name == "exec") => Ok(()),
         // Each member gets the messages of the others.
         Owner::Own if command.group == "pubsub" => Ok(()),
@@ -82,7 +82,8 @@ pub fn to_primary(shared: &Shared, command: &Command, args: Args<'_>) -> Fail {
 
 /// `MOVED` to the primary, if the command has a key and this member speaks Redis Cluster.
 pub(crate) fn redirect(shared: &Shared, command: &Command, args: Args<'_>) -> Option<Fail> {
-    let is_cluster = shared.settings.redis_cluster && shared.node.is_member() && !shared.node.is_detached();
+    let is_cluster =
+        shared.settings.redis_cluster && shared.node.is_member() && !shared.node.topology().is_detached();
     command.keys.of(args).first().filter(|_| is_cluster).map(|key| moved_to_primary(slot_of(key), shared))
 }
 

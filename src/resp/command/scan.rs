@@ -146,7 +146,7 @@ pub fn dbsize(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
         keys.tx.count(keys.namespace)
     } else {
         let count = keys.shared.node.count(keys.namespace)?;
-        keys.barrier.and(keys.shared.node.barrier_of_counts());
+        keys.barrier.and(keys.shared.node.log().barrier_of_counts());
         count
     };
     reply.int(count as i64);

@@ -307,7 +307,9 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
     }
     // A client of Redis Cluster that only reads would never look for the new primary.
     let is_cut_off = || {
-        shared.settings.redis_cluster && !session.reads_replica && shared.node.set_view().unready.is_some()
+        shared.settings.redis_cluster
+            && !session.reads_replica
+            && shared.node.log().set_view().unready.is_some()
     };
     if command.reads_keys() && is_cut_off() {
         return Err(routing::to_primary(shared, command, args));

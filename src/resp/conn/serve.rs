@@ -154,7 +154,7 @@ impl Protocol for Redis {
     }
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
-        if thread.redis.shared.node.is_protected_from(client.ip()) {
+        if thread.redis.shared.node.access().is_protected_from(client.ip()) {
             return connection::turn_away(stream, PROTECTED).await;
         }
         let local = stream.socket().local_addr().unwrap_or(thread.redis.shared.address);
@@ -195,7 +195,7 @@ impl Protocol for Redis {
         tokio::select! {
             () = thread.group_commit.run(&thread.redis.shared.node) => {}
             () = publish => {}
-            () = shared.node.feed_watchdog() => {}
+            () = shared.node.monitor().feed_watchdog() => {}
         }
     }
 

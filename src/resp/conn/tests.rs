@@ -65,7 +65,7 @@ impl Direct {
         let settings = Settings { fsync: Fsync::Never, ..Settings::new(dir.path().join("data")) };
         let node =
             Arc::new(Node::open(settings, Components::os().unwrap(), Opening::Primary, &|_| ()).unwrap());
-        node.mark_format(FORMAT_MAX).await.unwrap();
+        node.config().mark_format(FORMAT_MAX).await.unwrap();
         let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
         let options = Options { script_time: std::time::Duration::MAX, ..Options::default() };
         let shared = Shared::new(

@@ -81,7 +81,7 @@ impl Changes {
         let Some(node) = (is_own && self.notifications.is_on()).then(|| self.node.upgrade()).flatten() else {
             return;
         };
-        let barrier = AckBarrier::new(lsn, node.commit_level());
+        let barrier = AckBarrier::new(lsn, node.storage().commit_level());
         let publish = |name| self.notifications.publish(&node.messages, name, key, barrier);
         if matches!(effect, Effect::Put { is_new: true, .. }) {
             publish("new");

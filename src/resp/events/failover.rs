@@ -45,12 +45,13 @@ pub async fn publish_primaries(shared: &Shared) {
 
 /// Lettuce and rueidis read the list of the replicas again only after one of these events.
 fn announce_followers(shared: &Shared, set: &ReplicaSet) {
-    let (mut ports, view) = (set.ports(), shared.node.set_view());
+    let (mut ports, view) = (set.ports(), shared.node.log().set_view());
     let Some(primary) = set.primary.and_then(|id| ports.remove(&id)) else { return };
     let master = format!("{} {} {}", shared.settings.sentinel_name, primary.host(), primary.port());
     let before = shared.followers.borrow().clone();
     let down_since = |id: &u64| {
-        set.is_down(*id, &view).then(|| before.get(id).copied().flatten().unwrap_or(shared.node.monotonic()))
+        set.is_down(*id, &view)
+            .then(|| before.get(id).copied().flatten().unwrap_or(shared.node.storage().monotonic()))
     };
     shared.followers.send_replace(ports.keys().map(|id| (*id, down_since(id))).collect());
     for (id, port) in ports {

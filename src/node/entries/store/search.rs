@@ -45,8 +45,10 @@ impl Node {
             return Ok((node.scan(from, search.prefix(), search.limit, &mut barrier), barrier));
         }
         run_blocking(move || {
-            let (until, mut found) =
-                (node.monotonic() + TIME_MAX, ScanPage { entries: Vec::new(), next: Some(from), scanned: 0 });
+            let (until, mut found) = (
+                node.storage.monotonic() + TIME_MAX,
+                ScanPage { entries: Vec::new(), next: Some(from), scanned: 0 },
+            );
             // A match can take the length of the pattern times that of the key.
             let step = search
                 .pattern
@@ -61,7 +63,8 @@ impl Node {
                     found.entries.sort_by_key(|entry| Reverse(entry.value_len()));
                     found.entries.truncate(search.limit);
                 }
-                if node.monotonic() >= until || !search.largest && found.entries.len() >= search.limit {
+                if node.storage.monotonic() >= until || !search.largest && found.entries.len() >= search.limit
+                {
                     break;
                 }
             }

@@ -21,8 +21,11 @@ impl Node {
         expiry: Expiry,
         level: Option<Level>,
     ) -> Result<(i64, Written)> {
-        let options =
-            Incr { initial: 0, expiry: self.engine_expiry(expiry)?, level: self.engine_level(level)? };
+        let options = Incr {
+            initial: 0,
+            expiry: self.engine_expiry(expiry)?,
+            level: self.storage.engine_level(level)?,
+        };
         let (outcome, seq, barrier) =
             self.submit(key.bytes.len(), || self.engine.incr(key, by, options)).await?;
         let why = match outcome {
@@ -50,7 +53,7 @@ impl Node {
         condition: Condition<'_>,
         level: Option<Level>,
     ) -> Result<Written> {
-        let (expiry, of_engine) = (self.engine_expiry(expiry)?, self.engine_level(level)?);
+        let (expiry, of_engine) = (self.engine_expiry(expiry)?, self.storage.engine_level(level)?);
         let (outcome, seq, barrier) =
             self.submit(key.bytes.len(), || self.engine.touch(key, expiry, condition, of_engine)).await?;
         let error = match outcome {

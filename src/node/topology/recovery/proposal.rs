@@ -19,11 +19,13 @@ use tokio::time::Instant;
 use super::plan::{RecoveryPlan, read_json, write_json};
 use crate::{
     node::{
-        Node,
         error::{Code, Error, Result},
-        topology::role::{Decision, Membership},
+        topology::{
+            Topology,
+            role::{Decision, Membership},
+        },
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// Earlier releases ignore a name with this ending.
@@ -88,29 +90,30 @@ pub(in crate::node) struct Proposed {
     mandate: OnceLock<u64>,
 }
 
-impl Node {
+impl Topology {
     /// # Errors
     /// `Io`, also if the file is malformed.
-    pub(crate) fn load_proposal(&self) -> Result<()> {
-        *lock(&self.zones.proposed.stored) = Proposal::load(&*self.vfs, self.data_dir())?.map(Arc::new);
+    pub fn load_proposal(&self) -> Result<()> {
+        *self.zones.proposed.stored.lock() =
+            Proposal::load(&*self.storage.vfs, self.storage.data_dir())?.map(Arc::new);
         Ok(())
     }
 
-    pub(crate) fn proposal(&self) -> Option<Arc<Proposal>> {
-        lock(&self.zones.proposed.stored).clone()
+    pub fn proposal(&self) -> Option<Arc<Proposal>> {
+        self.zones.proposed.stored.lock().clone()
     }
 
     /// Whether this member has followed its old set since it stored this plan.
-    pub(crate) fn has_outgrown(&self, proposal: &Proposal) -> bool {
-        !proposal.is_accepted && self.stats().appended.0 != proposal.plan.lsn
+    pub fn has_outgrown(&self, proposal: &Proposal) -> bool {
+        !proposal.is_accepted && self.storage.stats().appended.0 != proposal.plan.lsn
     }
 
     /// # Errors
     /// `Io`.
-    pub(crate) fn store_proposal(&self, proposal: Proposal) -> Result<()> {
-        let _writing = lock(&self.zones.proposed.writing);
-        write_json(&*self.vfs, self.data_dir(), PROPOSAL_FILE, &proposal)?;
-        *lock(&self.zones.proposed.stored) = Some(Arc::new(proposal));
+    pub fn store_proposal(&self, proposal: Proposal) -> Result<()> {
+        let _writing = self.zones.proposed.writing.lock();
+        write_json(&*self.storage.vfs, self.storage.data_dir(), PROPOSAL_FILE, &proposal)?;
+        *self.zones.proposed.stored.lock() = Some(Arc::new(proposal));
         Ok(())
     }
 
@@ -118,23 +121,23 @@ impl Node {
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn remove_accepted_proposal(&self) -> Result<()> {
-        let _writing = lock(&self.zones.proposed.writing);
-        let accepted = lock(&self.zones.proposed.stored).take_if(|stored| stored.is_accepted);
-        accepted.map_or(Ok(()), |_| remove(&*self.vfs, self.data_dir(), PROPOSAL_FILE))
+    pub fn remove_accepted_proposal(&self) -> Result<()> {
+        let _writing = self.zones.proposed.writing.lock();
+        let accepted = self.zones.proposed.stored.lock().take_if(|stored| stored.is_accepted);
+        accepted.map_or(Ok(()), |_| remove(&*self.storage.vfs, self.storage.data_dir(), PROPOSAL_FILE))
     }
 
-    pub(crate) fn note_recovery_step(&self) {
-        *lock(&self.zones.proposed.last_step) = Some(Instant::now());
+    pub fn note_recovery_step(&self) {
+        *self.zones.proposed.last_step.lock() = Some(Instant::now());
     }
 
     /// The time since the last step of a recovery for which this member has stopped.
-    pub(crate) fn since_recovery_step(&self) -> Option<Duration> {
-        lock(&self.zones.proposed.last_step).map(|at| at.elapsed())
+    pub fn since_recovery_step(&self) -> Option<Duration> {
+        self.zones.proposed.last_step.lock().map(|at| at.elapsed())
     }
 
     /// Restarts with the [`mandate`](Self::mandate) for the stored plan.
-    pub(crate) fn restart_with_mandate(&self) {
+    pub fn restart_with_mandate(&self) {
         if let Some(proposal) = self.proposal() {
             self.zones.proposed.mandate.get_or_init(|| proposal.plan.id);
         }
@@ -142,7 +145,7 @@ impl Node {
     }
 
     /// The id in the plan that the next startup may decide on. It is never stored, so a crash revokes it.
-    pub(crate) fn mandate(&self) -> Option<u64> {
+    pub fn mandate(&self) -> Option<u64> {
         self.zones.proposed.mandate.get().copied()
     }
 }
@@ -150,8 +153,4 @@ impl Node {
 fn remove(vfs: &dyn Vfs, dir: &Path, name: &str) -> Result<()> {
     let failed = |e| Error::new(Code::Io, format!("cannot delete file={}: {e}", dir.join(name).display()));
     vfs.remove_file(&dir.join(name)).and_then(|()| vfs.sync_dir(dir)).map_err(failed)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

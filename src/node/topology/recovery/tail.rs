@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use emberkeep_storage::{
-    Lsn, UnixMillis,
+    Engine, Lsn, UnixMillis,
     format::{
         checksum::Salt,
         frame,
@@ -13,10 +13,7 @@ use emberkeep_storage::{
     },
 };
 
-use crate::node::{
-    Node,
-    error::{Code, Error, Result},
-};
+use crate::node::error::{Code, Error, Result};
 
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
@@ -28,13 +25,13 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Takes the frames of these groups that continue the log of the node. It may wait for the disk.
+    /// Takes the frames of these groups that continue the log of the engine. This may wait for the disk.
     ///
     /// # Errors
     /// `CorruptRecord`, and the errors of a read.
-    pub async fn of(node: &Node, groups: Vec<Bytes>) -> Result<Tail> {
-        let salt = Salt(node.engine().data_set().map_err(Error::from_engine)?.salt);
-        let end = node.engine().position().await.map_err(Error::from_engine)?;
+    pub async fn of(engine: &Engine, groups: Vec<Bytes>) -> Result<Tail> {
+        let salt = Salt(engine.data_set().map_err(Error::from_engine)?.salt);
+        let end = engine.position().await.map_err(Error::from_engine)?;
         let damaged = |defect| Error::new(Code::CorruptRecord, format!("its ledger is damaged: {defect}"));
         let (mut tail, mut chain) = (Tail::default(), end.crc);
         for group in &groups {

@@ -9,7 +9,7 @@
 use std::{
     fs::{self, Metadata},
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt, lchown},
+    os::unix::fs::lchown,
     path::Path,
     sync::Arc,
     time::SystemTime,

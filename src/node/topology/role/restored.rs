@@ -12,9 +12,9 @@ use emberkeep_storage::vfs::{OpenMode, Vfs, read_exact_at};
 
 use crate::{
     node::{
-        Node,
         error::{Code, Error, Result},
         export::NewFile,
+        topology::Topology,
     },
     placement::{FIRST, Map, Placement},
 };
@@ -75,16 +75,16 @@ fn failed(dir: &Path, error: &io::Error) -> Error {
     Error::new(Code::Io, format!("cannot use file={}: {error}", dir.join(NAME).display()))
 }
 
-impl Node {
+impl Topology {
     /// Takes the place in the new cluster, and closes the engine.
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn become_restored(self, placement: Placement) -> Result<()> {
-        let ((), _synced_by_close) = self.change_document(|document| {
+    pub fn become_restored(&self, placement: Placement) -> Result<()> {
+        let ((), _synced_by_close) = self.config.change_document(|document| {
             (document.placement, document.is_fenced) = (Some(placement), false);
             Ok(())
         })?;
-        self.engine.close().map_err(Error::from_engine)
+        self.storage.engine.close().map_err(Error::from_engine)
     }
 }

@@ -45,7 +45,7 @@ impl PeerHandlers {
 
     pub(super) fn remember_spares(&self) {
         let (members, voters) = (self.consensus.members(), self.consensus.voters());
-        let (mut joins, mut state) = (self.node.stored_joins(), self.newcomers.state());
+        let (mut joins, mut state) = (self.node.config().stored_joins(), self.newcomers.state());
         if state.term == self.primary_term() {
             joins.extend(state.joins.clone());
         }

@@ -174,7 +174,8 @@ impl Set {
                 let tells = |set: &Set| {
                     let running = set.network.wires().running.clone();
                     running.values().all(|member| {
-                        member.node.set_view().trouble.is_some() && member.node.health().status != Status::Ok
+                        member.node.log().set_view().trouble.is_some()
+                            && member.node.health().status != Status::Ok
                     })
                 };
                 self.until(TELL_MAX, "a member is healthy while nothing commits", tells)?;
@@ -203,7 +204,7 @@ impl Set {
             let has_held = holds(self);
             if elapsed() > end {
                 let running = self.network.wires().running.clone();
-                let views: Vec<_> = running.values().map(|member| member.node.set_view()).collect();
+                let views: Vec<_> = running.values().map(|member| member.node.log().set_view()).collect();
                 return Err(format!("{otherwise} after {within:?}: {views:#?}"));
             }
             if has_held {

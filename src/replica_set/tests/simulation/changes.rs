@@ -57,7 +57,7 @@ impl Set {
 
     fn upgrade(&self) {
         let primary = self.network.leaders().remove(0);
-        self.network.courier.block_on(primary.node.upgrade_format_to(FORMAT_OPERATIONS)).unwrap();
+        self.network.courier.block_on(primary.node.config().upgrade_format_to(FORMAT_OPERATIONS)).unwrap();
     }
 
     fn ask(&self, change: Change, old: usize, new: usize) -> JoinHandle<Result<()>> {
@@ -83,7 +83,7 @@ impl Set {
         let member = self.network.wires().running[&at].clone();
         let consensus = &member.driver.inner().consensus;
         (
-            member.node.stored_joins().len(),
+            member.node.config().stored_joins().len(),
             consensus.members().len(),
             consensus.voters(),
             consensus.is_settled_voter(),
@@ -93,7 +93,8 @@ impl Set {
     /// The members, if all vote and the primary has nothing left to do.
     fn at_rest(&self) -> Option<BTreeSet<u64>> {
         let (joins, members, voters, is_settled) = self.stage(self.leader()?);
-        let is_idle = self.network.leaders().iter().all(|primary| primary.node.own_operations().is_empty());
+        let is_idle =
+            self.network.leaders().iter().all(|primary| primary.node.monitor().own_operations().is_empty());
         (is_idle && joins == 0 && is_settled && members == voters.len()).then_some(voters)
     }
 
@@ -156,7 +157,7 @@ impl Set {
         // A removal can be a single entry, which is lost if only the primary has it.
         let is_shared = change != Remove || self.stage(witness).2 != before && fault != Blackout;
         let has_swapped = voters != before && is_shared;
-        let is_stored = self.network.leaders()[0].node.stores_joins();
+        let is_stored = self.network.leaders()[0].node.config().stores_joins();
         let must_finish = !is_stored || is_listed || has_swapped || !is_settled;
         asked.abort();
         self.strike(fault, [primary, old, new])?;
@@ -234,7 +235,7 @@ fn a_change_of_members_ends_by_itself_after_sampled_faults_at_its_steps() {
 #[ignore = "many seeds: .ci/run sets"]
 fn before_format_4_a_repeated_command_finishes_its_change_after_sampled_faults_at_its_steps() {
     seeds::check(seeds::of_cases(4, CASES), |seed| {
-        run_case(seed, |set| assert!(!set.network.leaders()[0].node.stores_joins()))
+        run_case(seed, |set| assert!(!set.network.leaders()[0].node.config().stores_joins()))
     });
 }
 
@@ -255,7 +256,7 @@ fn a_silent_newcomer_is_reported_and_dropped_and_can_be_added_again() {
     on_settled_set(7, |mut set| {
         let (begun, (asked, old, new)) = (elapsed(), set.begin_stuck(Replace));
         thread::sleep(UNDO_AFTER * 3 / 4);
-        let operation = set.network.wires().running[&old].clone().node.all_operations().remove(0);
+        let operation = set.network.wires().running[&old].clone().node.monitor().all_operations().remove(0);
         assert!(
             operation.stalled && operation.remedy.unwrap().starts_with(&format!("cluster remove {new} "))
         );

@@ -116,7 +116,7 @@ impl Clients {
         let committed = async {
             // As at the level ONE, which puts several groups in flight. Only a quorum makes the outcome known.
             if write.is_multiple_of(3) {
-                member.node.wait_for_own_disk(barrier).await?;
+                member.node.log().wait_for_own_disk(barrier).await?;
             }
             member.node.wait_for(barrier).await
         };
@@ -163,7 +163,7 @@ impl Clients {
         let read = async {
             node.replication().leader_lease().is_running().then_some(())?;
             if self.network.bug != Some(Bug::LeaseIgnored) {
-                node.wait_for_lease().await;
+                node.log().wait_for_lease().await;
             }
             (node.role() == Role::Primary).then_some(())?;
             node.engine().get(key_of(key).as_str()).await.ok()

@@ -125,9 +125,11 @@ impl Member {
         if network.allows_one {
             node.replication().leader_lease().allow_one();
         }
-        let open =
-            || Ledger::open_with(node.vfs(), Path::new(DIR), SEGMENT_BYTES, seed).map_err(|e| e.to_string());
-        let ledger = (!node.is_memory_only()).then(open).transpose()?;
+        let open = || {
+            Ledger::open_with(node.storage().vfs(), Path::new(DIR), SEGMENT_BYTES, seed)
+                .map_err(|e| e.to_string())
+        };
+        let ledger = (!node.storage().is_memory_only()).then(open).transpose()?;
         if let Some((_, found)) = &ledger {
             let vote = State::decode(&found.state).map_err(|e| e.to_string())?.vote;
             network.check_term(self.start.hello.id, vote.map_or(0, |vote| vote.leader_id.term))?;

@@ -61,7 +61,7 @@ fn a_member_without_a_disk_reports_none_of_its_snapshots_and_syncs() {
         assert!(
             engine.stats().checkpoints > 0 && engine.restart().bytes() > 0 && engine.sync_times().count() > 0
         );
-        let stats = node.reported_stats();
+        let stats = node.storage().reported_stats();
         assert_eq!((stats.checkpoints, stats.last_checkpoint, stats.last_checkpoint_at), (0, None, None));
         assert_eq!(node.sync_times().count(), 0);
         assert_eq!(node.restart().bytes(), 0);

@@ -155,7 +155,7 @@ impl Network {
             self.bursts.notify_waiters();
         }
         let has_old_lease = |member: &Arc<Running>| {
-            member.node.has_lease() && member.handlers.leads().is_some_and(|own| own < term)
+            member.node.log().has_lease() && member.handlers.leads().is_some_and(|own| own < term)
         };
         let broken = match known {
             Some(other) if other != from => {

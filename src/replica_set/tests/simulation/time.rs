@@ -1,7 +1,6 @@
 //! One wrong clock does not become the time of the set.
 
 use emberkeep_storage::{Expiry, Lsn};
-
 use futures_util::FutureExt;
 
 use super::*;
@@ -27,7 +26,7 @@ impl Set {
         others().for_each(|at| self.end_member(at, &Death::Killed));
         let mut barrier = AckBarrier::default();
         node.engine().put("longest log", Write::new(b"1")).unwrap().defer(&mut barrier);
-        self.network.courier.block_on(node.wait_for_own_disk(barrier)).unwrap();
+        self.network.courier.block_on(node.log().wait_for_own_disk(barrier)).unwrap();
         self.end_member(primary, &Death::Killed);
         [primary].into_iter().chain(others().take(size / 2)).collect()
     }
@@ -163,6 +162,7 @@ fn a_restart_after_all_clocks_were_set_forward_expires_nothing() {
             }
             let (end, differ) = (elapsed() + SETTLE_MAX, !(0..set.members.len()).all(is_set));
             while !node
+                .log()
                 .set_view()
                 .quorum_skews
                 .is_some_and(|skews| skews.iter().all(|skew| (skew.span() > HOUR / 2) == differ))
@@ -170,8 +170,8 @@ fn a_restart_after_all_clocks_were_set_forward_expires_nothing() {
                 assert!(elapsed() < end, "the clocks are not compared");
                 thread::sleep(Duration::from_millis(50));
             }
-            set.network.courier.block_on(node.store_clock_lag()).unwrap();
-            node.clock_lag().span()
+            set.network.courier.block_on(node.config().store_clock_lag()).unwrap();
+            node.config().clock_lag().span()
         };
         let write = Write { expiry: Expiry::In(HOUR / 2), ..Write::new(b"1") };
         node.engine().put("session", write).unwrap().wait().unwrap();
@@ -194,7 +194,8 @@ fn a_stopping_follower_waits_for_the_primary_to_store_a_change_of_its_clock() {
         let node = set.network.wires().running[&follower].node.clone();
         for ahead_ms in [-HOUR_MS, HOUR_MS] {
             set.members[follower].clock.0.store(ahead_ms, Ordering::Relaxed);
-            let flushed = set.network.courier.block_on(async { node.flush_clock_lag().now_or_never() });
+            let flushed =
+                set.network.courier.block_on(async { node.config().flush_clock_lag().now_or_never() });
             assert_eq!(flushed.is_none(), ahead_ms > 0);
         }
         set.end().unwrap();

@@ -21,7 +21,8 @@ impl Set {
         };
         self.network.leaders().first().is_some_and(|leader| {
             let stored = async {
-                tokio::time::timeout(Duration::from_secs(2), leader.node.store_zone_policy(policy)).await
+                tokio::time::timeout(Duration::from_secs(2), leader.node.topology().store_zone_policy(policy))
+                    .await
             };
             matches!(self.network.courier.block_on(stored), Ok(Ok(_)))
         })
@@ -30,8 +31,8 @@ impl Set {
     /// Whether the primary is in this zone, no member has left, and these many vote.
     fn leads_from(&self, zone: &str, voters: usize) -> bool {
         self.network.leaders().iter().any(|leader| {
-            let zones = leader.node.set_state().zones;
-            leader.node.zone().is_some_and(|its| its == zone)
+            let zones = leader.node.monitor().set_state().zones;
+            leader.node.topology().zone().is_some_and(|its| its == zone)
                 && zones.policy.pending(&zones.members).is_none()
                 && zones.members.len() == self.members.len()
                 && zones.members.iter().filter(|member| member.votes).count() == voters

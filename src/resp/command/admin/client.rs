@@ -83,7 +83,7 @@ pub fn unwatch(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) ->
 pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let node = &control.shared.node;
     match args.len() {
-        2 if !node.awaits_users() && !node.requires_key() => return Err(Fail::text(NO_PASSWORD)),
+        2 if !node.access().awaits_users() && !node.requires_key() => return Err(Fail::text(NO_PASSWORD)),
         2 => log_in(control, b"", &args[1])?,
         3 => log_in(control, &args[1], &args[2])?,
         _ => return Err(Fail::SYNTAX),
@@ -94,7 +94,7 @@ pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 
 fn log_in(control: &mut Control<'_>, user: &[u8], password: &[u8]) -> Done {
     let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
-    let pass = control.shared.node.log_in(
+    let pass = control.shared.node.access().log_in(
         str::from_utf8(user).unwrap_or_default(),
         password,
         control.session.client.peer.ip(),
@@ -149,7 +149,7 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
         Some(_) => "cluster",
         None => "standalone",
     };
-    write_hello(proto, control.session.client.id, (mode, node.role()), node.zone(), reply);
+    write_hello(proto, control.session.client.id, (mode, node.role()), node.topology().zone(), reply);
     Ok(())
 }
 

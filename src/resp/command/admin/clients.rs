@@ -80,7 +80,9 @@ pub fn kill(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
             w if is(w, "LADDR") => filter.local = Some(value),
             w if is(w, "USER") => {
                 let (node, name) = (&control.shared.node, String::from_utf8_lossy(value));
-                if node.user(&name).is_none() && node.grants()?.iter().all(|grant| grant.name != name) {
+                if node.access().user(&name).is_none()
+                    && node.access().grants()?.iter().all(|grant| grant.name != name)
+                {
                     return Err(Fail::error(format_args!("No such user '{}'", quoted(value))));
                 }
                 filter.user = Some(value);

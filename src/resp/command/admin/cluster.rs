@@ -24,7 +24,7 @@ use crate::{
 /// The cluster as clients see it; `None` if there is none.
 pub fn seen(shared: &Shared) -> Option<Arc<Placement>> {
     // Its address is still among the seeds of clients, which would take its map.
-    if shared.node.is_superseded() {
+    if shared.node.topology().is_superseded() {
         return None;
     }
     shared.node.placement().or_else(|| shared.settings.redis_cluster.then(|| Arc::new(of_one_set(shared))))
@@ -48,14 +48,14 @@ fn own_nodes(shared: &Shared) -> Vec<Advertised> {
 /// The Redis port of a node that is in no replica set.
 fn advertised_port(shared: &Shared) -> Address {
     let bound = Address::new(shared.address.ip().to_string(), shared.address.port());
-    let named = shared.node.names().resp.as_ref().filter(|_| !shared.node.is_detached());
+    let named = shared.node.names().resp.as_ref().filter(|_| !shared.node.topology().is_detached());
     named.and_then(|name| Address::named(name, bound.host()).ok()).unwrap_or(bound)
 }
 
 /// The Redis ports that clients should not use: those of members that the primary reports as silent, broken or copying, of a primary that
 /// cannot commit, and of nodes of other sets that do not answer.
 fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
-    let (set, view) = (shared.node.replica_set(), shared.node.set_view());
+    let (set, view) = (shared.node.replica_set(), shared.node.log().set_view());
     let is_out = view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
     let is_failed = |id: &u64| set.is_down(*id, &view) || is_out && set.last_primary == Some(*id);
     let own = set.members.iter().filter(|(id, _)| is_failed(id)).map(|(_, node)| node);
@@ -65,7 +65,7 @@ fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
         .iter()
         .filter(|(number, _)| **number != placement.own)
         .flat_map(|(_, set)| &set.nodes);
-    own.chain(others.filter(|node| shared.node.is_avoided(node)))
+    own.chain(others.filter(|node| shared.node.topology().is_avoided(node)))
         .filter_map(|node| node.resp.clone())
         .collect()
 }
@@ -114,8 +114,13 @@ pub fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Repl
             return write_replicas(&nodes(shared, &placement, &failed), &args[2], reply);
         }
         (w, 2) if is(w, "INFO") => {
-            let is_out =
-                shared.node.set_view().trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
+            let is_out = shared
+                .node
+                .log()
+                .set_view()
+                .trouble
+                .as_ref()
+                .is_some_and(|trouble| trouble.cause == Cause::Outage);
             let down: Vec<u16> =
                 shared.node.silent_sets().into_iter().chain(is_out.then_some(placement.own)).collect();
             reply.verbatim(&info(&placement, &down));

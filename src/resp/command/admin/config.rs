@@ -58,9 +58,9 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
                 if args.len() > 4 {
                     return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
                 }
-                shared.node.set_max_resident(*max, by)?;
+                shared.node.live().set_max_resident(*max, by)?;
             }
-            shared.node.check_change(&change)?;
+            shared.node.live().check_change(&change)?;
             if let Some(Parameter::Password(password)) =
                 own.iter().find(|parameter| matches!(parameter, Parameter::Password(_)))
             {
@@ -68,6 +68,7 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
             }
             shared
                 .node
+                .live()
                 .change_with(change, scope.unwrap_or_default(), letters, (by, Some(pass.caller())))
                 .await?;
             own.into_iter().for_each(|parameter| set(shared, parameter, by));
@@ -101,7 +102,7 @@ async fn require_password(shared: &Shared, by: &Pass, password: &[u8]) -> Done {
         users.put(DEFAULT_USER, user);
         Ok(())
     };
-    shared.node.change_users(by, change).await
+    shared.node.access().change_users(by, change).await
 }
 
 fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
@@ -137,10 +138,10 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("maxclients", shared.settings.connections_max.to_string()),
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
         // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
-        ("maxmemory-policy", shared.node.policy().name().to_owned()),
+        ("maxmemory-policy", shared.node.storage().policy().name().to_owned()),
         ("notify-keyspace-events", shared.changes.notifications.letters()),
         ("port", shared.address.port().to_string()),
-        ("protected-mode", if shared.node.protected_mode() { "yes" } else { "no" }.to_owned()),
+        ("protected-mode", if shared.node.access().protected_mode() { "yes" } else { "no" }.to_owned()),
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
@@ -152,8 +153,10 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     ];
     all.retain(|(name, _)| shared.options.file_names.iter().all(|(other, _)| name != other));
     all.extend(shared.options.file_names.iter().cloned());
-    all.extend(shared.node.zone().map(|zone| ("availability-zone", zone.clone())));
-    all.extend(shared.node.tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())));
+    all.extend(shared.node.topology().zone().map(|zone| ("availability-zone", zone.clone())));
+    all.extend(
+        shared.node.storage().tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())),
+    );
     let numbers = NUMBERS
         .iter()
         .filter(|number| shared.options.runs_scripts || !number.names.contains(&"lua-time-limit"));
@@ -161,7 +164,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         numbers.flat_map(|number| number.names.iter().map(|name| (*name, (number.get)(shared).to_string()))),
     );
     // An empty value says that no password is needed. Passwords are never shown.
-    if !shared.node.requires_password() {
+    if !shared.node.access().requires_password() {
         all.push(("requirepass", String::new()));
     }
     all
@@ -195,18 +198,18 @@ enum Parameter {
 
 fn set(shared: &Shared, parameter: Parameter, by: &str) {
     match parameter {
-        Parameter::CheckpointInterval(interval) => shared.node.set_checkpoint_interval(interval, by),
+        Parameter::CheckpointInterval(interval) => shared.node.live().set_checkpoint_interval(interval, by),
         Parameter::Number(number, value) => (number.set)(shared, value),
         Parameter::Notifications(_) => shared.take_notifications(),
         Parameter::MaxResident(_) | Parameter::Password(_) | Parameter::Scope(_) => {}
-        Parameter::ProtectedMode(is_on) => shared.node.set_protected_mode(is_on),
+        Parameter::ProtectedMode(is_on) => shared.node.access().set_protected_mode(is_on),
     }
 }
 
 /// Adds a parameter of the node to `change`, or returns a parameter of this port.
 fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Result<Option<Parameter>, Fail> {
     if is(name, "requirepass") {
-        return Ok((!value.is_empty() || shared.node.requires_password())
+        return Ok((!value.is_empty() || shared.node.access().requires_password())
             .then(|| Parameter::Password(value.to_vec())));
     }
     let wrong = |why: &str| failed(name, why);
@@ -263,7 +266,7 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Res
             Parameter::Notifications(text.to_owned())
         }
         w if is(w, "save") && text != save_rule(&shared.node) => {
-            if shared.node.is_memory_only() {
+            if shared.node.storage().is_memory_only() {
                 return Err(wrong("this server keeps nothing on a disk, restart it without --memory-only"));
             }
             Parameter::CheckpointInterval(parse_save_rule(text).map_err(wrong)?)
@@ -298,7 +301,8 @@ fn is_path(parameter: &[u8]) -> bool {
 
 /// The timed snapshots as a `save` rule of Redis: seconds, and the number of changes.
 fn save_rule(node: &Node) -> String {
-    node.checkpoint_interval()
+    node.live()
+        .checkpoint_interval()
         .map(|interval| format!("{} 1", interval.as_millis().div_ceil(1000)))
         .unwrap_or_default()
 }

@@ -27,26 +27,26 @@ pub fn import<'a>(
         match (&args[1], args.len()) {
             (w, 2) if is(w, "STATUS") => {
                 reply.bulk(
-                    &serde_json::to_vec(&node.import_status().await?)
+                    &serde_json::to_vec(&node.import_mode().import_status().await?)
                         .expect("names and numbers are valid JSON"),
                 );
                 return Ok(());
             }
-            (w, 2) if is(w, "BEGIN") => node.begin_import().await?,
+            (w, 2) if is(w, "BEGIN") => node.import_mode().begin_import().await?,
             (w, len @ (3 | 4)) if is(w, "COMPLETE") => {
                 let attempt = (len == 4).then(|| text(3));
-                node.end_import_by(&text(2), ImportState::Complete, attempt.as_deref()).await?;
+                node.import_mode().end_import_by(&text(2), ImportState::Complete, attempt.as_deref()).await?;
             }
-            (w, 2) if is(w, "STOP") => node.stop_writes().await?,
-            (w, 2) if is(w, "RESUME") => node.resume_writes().await?,
+            (w, 2) if is(w, "STOP") => node.import_mode().stop_writes().await?,
+            (w, 2) if is(w, "RESUME") => node.import_mode().resume_writes().await?,
             (w, 2) if is(w, "REDELIVER") => {
                 reply.int(shared.redelivery.push_back_all(node).await? as i64);
                 return Ok(());
             }
-            (w, 3) if is(w, "ABORT") => node.end_import(&text(2), ImportState::Aborted).await?,
+            (w, 3) if is(w, "ABORT") => node.import_mode().end_import(&text(2), ImportState::Aborted).await?,
             (w, len @ (5 | 6)) if is(w, "NOTE") => {
                 let expected = (len == 6).then(|| text(5));
-                node.note_import(&text(2), &text(3), &text(4), expected.as_deref()).await?;
+                node.import_mode().note_import(&text(2), &text(3), &text(4), expected.as_deref()).await?;
             }
             _ => return other_subcommand("IMPORT", args, reply),
         }

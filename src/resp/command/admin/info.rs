@@ -109,7 +109,7 @@ fn error_stats(shared: &Shared, out: &mut String) {
 /// The time of the last snapshot in seconds since 1970. Without a snapshot the time of the start, since when every write is in
 /// the log. For a server that writes a dump file, only that file counts.
 pub fn last_save(shared: &Shared) -> u64 {
-    let snapshot = || shared.node.reported_stats().last_checkpoint_at.map(|at| at.0 / 1000);
+    let snapshot = || shared.node.storage().reported_stats().last_checkpoint_at.map(|at| at.0 / 1000);
     shared.dump_saves().map_or_else(snapshot, |saves| saves.ended_at).unwrap_or(shared.started_at)
 }
 
@@ -139,7 +139,7 @@ fn server(shared: &Shared, out: &mut String) {
     line(out, "server_time_usec", shared.node.now().0 * 1000);
     line(out, "uptime_in_seconds", uptime);
     line(out, "uptime_in_days", uptime / 86_400);
-    line(out, "availability_zone", shared.node.zone().map_or("", String::as_str));
+    line(out, "availability_zone", shared.node.topology().zone().map_or("", String::as_str));
 }
 
 fn clients(shared: &Shared, out: &mut String) {
@@ -181,16 +181,16 @@ fn memory(shared: &Shared, out: &mut String) {
     line(out, "number_of_cached_scripts", scripts);
     line(out, "used_memory_scripts_eval", script_bytes);
     line(out, "maxmemory", stats.max_bytes.unwrap_or(0));
-    line(out, "maxmemory_policy", shared.node.policy().redis_name());
+    line(out, "maxmemory_policy", shared.node.storage().policy().redis_name());
     line(out, "emberkeep_eviction_policy", policy_name(shared.node.eviction()));
-    line(out, "emberkeep_eviction_scope", shared.node.policy().scope_name());
-    for (name, value) in shared.node.tier_figures().into_iter().flatten() {
+    line(out, "emberkeep_eviction_scope", shared.node.storage().policy().scope_name());
+    for (name, value) in shared.node.storage().tier_figures().into_iter().flatten() {
         line(out, &format!("emberkeep_tier_{name}"), value);
     }
 }
 
 fn persistence(shared: &Shared, out: &mut String) {
-    let (stats, fsync) = (shared.node.reported_stats(), shared.node.settings().fsync);
+    let (stats, fsync) = (shared.node.storage().reported_stats(), shared.node.settings().fsync);
     let logs = fsync != Fsync::Off;
     // A snapshot replaces the log, so `BGSAVE` and `BGREWRITEAOF` both start one.
     let saves = u8::from(shared.node.is_snapshot_running());
@@ -227,7 +227,7 @@ fn persistence(shared: &Shared, out: &mut String) {
 }
 
 fn stats(shared: &Shared, out: &mut String) {
-    let (stats, counters) = (shared.node.reported_stats(), &shared.counters);
+    let (stats, counters) = (shared.node.storage().reported_stats(), &shared.counters);
     let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     line(out, "total_connections_received", count(&counters.connections));
     line(out, "total_commands_processed", count(&counters.commands));
@@ -260,7 +260,7 @@ pub fn primary_address(upstream: &Upstream) -> (String, u16) {
 /// Exporters subtract offsets, so the offset of a replica is lower by the number of frames that it lacks.
 fn replication(shared: &Shared, out: &mut String) {
     let (node, appended) = (&shared.node, shared.node.stats().appended.0);
-    let replicas = node.answering_replicas();
+    let replicas = node.log().answering_replicas();
     line(out, "role", if node.role() == Role::Primary { "master" } else { "slave" });
     if let Some(upstream) = node.upstream().filter(|_| node.role() == Role::Replica) {
         let (host, port) = primary_address(&upstream);
@@ -302,14 +302,17 @@ fn cluster(shared: &Shared, out: &mut String) {
     line(out, "cluster_enabled", u8::from(seen(shared).is_some()));
     // For tools that scan: these slots are served here, each since the change that brought it.
     if let Some(placement) = shared.node.placement() {
-        let serves =
-            (shared.node.role() == Role::Primary || shared.node.is_detached()) && !shared.node.is_fenced();
-        let served =
-            if serves && !placement.is_awaited() { shared.node.served_since() } else { Default::default() };
+        let serves = (shared.node.role() == Role::Primary || shared.node.topology().is_detached())
+            && !shared.node.topology().is_fenced();
+        let served = if serves && !placement.is_awaited() {
+            shared.node.config().served_since()
+        } else {
+            Default::default()
+        };
         line(out, "emberkeep_served_slots", served);
         // Its set has these, and hides the keys of so many of them.
         let own = placement.map.sets.get(&placement.own).map(|set| set.slots.clone()).unwrap_or_default();
-        let served = if shared.node.is_fenced() { 0 } else { placement.served().len() };
+        let served = if shared.node.topology().is_fenced() { 0 } else { placement.served().len() };
         line(out, "emberkeep_withheld_slots", own.len() - served);
         line(out, "emberkeep_own_slots", own);
     }

@@ -51,7 +51,7 @@ pub static NUMBERS: &[Number] = &[
         get: |shared| shared.script_millis.load(Relaxed).cast_signed(),
         set: |shared, millis| {
             shared.script_millis.store(millis.cast_unsigned(), Relaxed);
-            shared.node.allow_busy_threads(shared.script_time());
+            shared.node.monitor().allow_busy_threads(shared.script_time());
         },
     },
 ];

@@ -81,7 +81,7 @@ fn begin_dump(shared: &Shared) -> Result<Option<impl Future<Output = Result<()>>
 
 /// The snapshot continues if the client disconnects. Its errors are in the log of the server.
 fn begin_snapshot(shared: &Shared) -> Done {
-    if shared.node.is_memory_only() {
+    if shared.node.storage().is_memory_only() {
         return Err(Fail::text("ERR this server keeps nothing on a disk, so there are no snapshots"));
     }
     if shared.node.is_snapshot_running() {
@@ -118,7 +118,7 @@ pub fn shutdown<'a>(
         let failed = |_| Fail::text("ERR Errors trying to SHUTDOWN. Check logs.");
         let saved = match (file.filter(|_| has("SAVE")).and_then(|file| file.save(node)), file) {
             (Some(dump), _) => dump.await.map_err(failed),
-            _ if has("SAVE") && node.is_memory_only() => {
+            _ if has("SAVE") && node.storage().is_memory_only() => {
                 Err(Fail::text("ERR this server keeps nothing on a disk, so it cannot save"))
             }
             (_, Some(file)) if !has("NOSAVE") && shared.dump_saves().is_some() => {

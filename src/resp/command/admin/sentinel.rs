@@ -32,7 +32,7 @@ pub fn sentinel(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>
         ));
     }
     let shared = control.shared;
-    let (set, view) = (shared.node.replica_set(), shared.node.set_view());
+    let (set, view) = (shared.node.replica_set(), shared.node.log().set_view());
     answer(
         &Seen {
             set: &set,
@@ -41,7 +41,7 @@ pub fn sentinel(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>
             is_own_port: shared.is_sentinel,
             down_for: &|id| {
                 let since = shared.followers.borrow().get(&id).copied().flatten();
-                since.map(|since| shared.node.monotonic().saturating_sub(since)).unwrap_or_default()
+                since.map(|since| shared.node.storage().monotonic().saturating_sub(since)).unwrap_or_default()
             },
         },
         args,

@@ -75,7 +75,7 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
     }
     let appended = node.stats().appended.0 as i64;
     if node.role() == Role::Primary {
-        let replicas = node.answering_replicas();
+        let replicas = node.log().answering_replicas();
         reply.array(3);
         reply.bulk(b"master");
         reply.int(appended);

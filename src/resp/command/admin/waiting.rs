@@ -113,7 +113,7 @@ pub fn wait_aof<'a>(
             return Err(Fail::text("ERR value is out of range, value must between 0 and 1"));
         }
         let within = within(millis(&args[3])?);
-        if shared.node.is_memory_only() {
+        if shared.node.storage().is_memory_only() {
             if local == 1 {
                 return Err(Fail::text(
                     "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
@@ -157,8 +157,8 @@ pub fn without_waiting(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -
     let mut replicas = node.replicas_with(stats.appended);
     if is(&args[0], "WAITAOF") {
         reply.array(2);
-        reply.int((!node.is_memory_only() && stats.durable >= stats.appended).into());
-        replicas *= usize::from(!node.is_memory_only());
+        reply.int((!node.storage().is_memory_only() && stats.durable >= stats.appended).into());
+        replicas *= usize::from(!node.storage().is_memory_only());
     }
     reply.int(replicas as i64);
     Ok(())

@@ -41,12 +41,12 @@ pub fn function<'a>(
         match (&args[1], args.len()) {
             (w, 3..) if is(w, "LOAD") => return load(shared, args, reply).await,
             (w, 3 | 4) if is(w, "RESTORE") => restore(shared, args).await?,
-            (w, 3) if is(w, "DELETE") => node.change_functions(|all| delete(all, &args[2])).await?,
+            (w, 3) if is(w, "DELETE") => node.config().change_functions(|all| delete(all, &args[2])).await?,
             (w, 2 | 3) if is(w, "FLUSH") => {
                 if args.get(2).is_some_and(|word| !is(word, "SYNC") && !is(word, "ASYNC")) {
                     return Err(Fail::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
                 }
-                node.change_functions(|all| add(all, Vec::new(), Conflict::Flush)).await?;
+                node.config().change_functions(|all| add(all, Vec::new(), Conflict::Flush)).await?;
             }
             (w, _) if is(w, "LIST") => return list(&*current(shared).await?, args, reply),
             (w, 2) if is(w, "DUMP") => {
@@ -70,7 +70,10 @@ pub fn function<'a>(
 
 /// During an import only its connections change functions, and afterwards only the others.
 fn check_writer(shared: &Shared, session: &Session) -> Done {
-    match (shared.node.is_importing(), session.client.imports.load(std::sync::atomic::Ordering::Relaxed)) {
+    match (
+        shared.node.import_mode().is_importing(),
+        session.client.imports.load(std::sync::atomic::Ordering::Relaxed),
+    ) {
         (true, false) => Err(Fail::IMPORTING),
         (false, true) => Err(Fail::error(format_args!("{}", crate::node::import_mode::STALE))),
         _ => Ok(()),
@@ -80,7 +83,7 @@ fn check_writer(shared: &Shared, session: &Session) -> Done {
 /// The functions, once no crash can take them back.
 async fn current(shared: &Shared) -> Result<Arc<Functions>, Fail> {
     let mut barrier = AckBarrier::default();
-    let functions = shared.node.functions(&mut barrier)?;
+    let functions = shared.node.config().functions(&mut barrier)?;
     shared.node.wait_for(barrier).await?;
     Ok(functions)
 }
@@ -133,9 +136,9 @@ async fn restore(shared: &Shared, args: Args<'_>) -> Done {
 
 async fn store(shared: &Shared, libraries: Vec<Library>, conflict: Conflict) -> Done {
     if !libraries.is_empty() {
-        shared.node.upgrade_format().await?;
+        shared.node.config().upgrade_format().await?;
     }
-    Ok(shared.node.change_functions(|all| add(all, libraries, conflict)).await?)
+    Ok(shared.node.config().change_functions(|all| add(all, libraries, conflict)).await?)
 }
 
 /// Runs the code of a library, to learn its name and its functions.

@@ -31,7 +31,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     };
     let (functions, source);
     let (program, given, flags) = if is(name, "fcall") {
-        functions = shared.node.functions(&mut keys.barrier)?;
+        functions = shared.node.config().functions(&mut keys.barrier)?;
         let (library, function) = functions.find(&args[1]).ok_or(Fail::text("ERR Function not found"))?;
         let flags = Flags::parse(function.flags.iter().map(String::as_str)).unwrap_or_default();
         let caller = keys.session.pass.as_ref().map(|pass| pass.grant());

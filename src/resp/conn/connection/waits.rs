@@ -32,14 +32,14 @@ impl Connection {
     /// or has just started.
     pub(super) async fn check_lease(&mut self) -> Result<(), End> {
         let node = &self.shared.node;
-        if node.awaits_first_contact() && !self.shared.is_sentinel {
-            Box::pin(node.await_first_contact()).await;
+        if node.access().awaits_first_contact() && !self.shared.is_sentinel {
+            Box::pin(node.access().await_first_contact()).await;
         }
         if !self.shared.is_sentinel && node.replication().leader_lease().is_running() {
             self.session.client.expects_primary.store(true, Ordering::Relaxed);
-            if !node.has_lease() {
+            if !node.log().has_lease() {
                 tokio::select! {
-                    () = node.wait_for_lease() => {}
+                    () = node.log().wait_for_lease() => {}
                     () = self.session.client.killed.notified() => return Err(End::Done),
                 }
             }
@@ -120,7 +120,7 @@ impl Connection {
     async fn wait_for_turn(&mut self, bytes: usize) -> Result<(), End> {
         tokio::select! {
             biased;
-            () = self.shared.node.throttle().pass(bytes) => {}
+            () = self.shared.node.topology().throttle().pass(bytes) => {}
             () = until_closed(self.stream.socket()) => return Err(End::Done),
             () = self.session.client.killed.notified() => return Err(End::Done),
         }
@@ -131,16 +131,16 @@ impl Connection {
     /// Upgrades the format for the current command, or refuses the command.
     async fn upgrade(&mut self) {
         // Boxed: otherwise the future of every connection has the size of this one.
-        if let Err(error) = Box::pin(self.shared.node.upgrade_format()).await {
+        if let Err(error) = Box::pin(self.shared.node.config().upgrade_format()).await {
             self.refuse_next(error.into());
         }
     }
 
     /// Waits until the current command can run again, or refuses it if that takes too long.
     async fn wait_for_room(&mut self, bytes: usize) {
-        let room = self.shared.node.room_for_retry(bytes).await;
+        let room = self.shared.node.log().room_for_retry(bytes).await;
         // The wait for a long write on a slow link does not count.
-        if self.shared.node.is_replicating() {
+        if self.shared.node.log().is_replicating() {
             self.no_room_since = None;
         }
         let since = *self.no_room_since.get_or_insert_with(Instant::now);

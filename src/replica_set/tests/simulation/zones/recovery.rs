@@ -75,7 +75,8 @@ impl Nodes for Calls {
         step: RecoveryStep,
         _: Duration,
     ) -> BoxFuture<'a, Result<Survivor, String>> {
-        let set = self.0.wires().running.get(&number(at)).and_then(|member| member.node.zoned_set());
+        let set =
+            self.0.wires().running.get(&number(at)).and_then(|member| member.node.topology().zoned_set());
         Box::pin(async move { set.ok_or("it is down")?.recover(step).await.map_err(|e| e.to_string()) })
     }
 
@@ -205,8 +206,8 @@ impl Set {
             self.check()?;
             let running = self.network.wires().running.clone();
             for (at, member) in running {
-                if member.node.is_restart_requested() {
-                    self.members[at].mandate = member.node.mandate();
+                if member.node.topology().is_restart_requested() {
+                    self.members[at].mandate = member.node.topology().mandate();
                     self.end_member(at, &Death::Killed);
                     self.start(at)?;
                 } else if member.driver.inner().data.is_copying()
@@ -226,15 +227,16 @@ impl Set {
     fn is_recovered(&self) -> bool {
         let west = self.network.zones.iter().filter(|zone| **zone == "west").count();
         self.network.leaders().iter().any(|leader| {
-            leader.node.recovery_plan().is_some() && leader.driver.inner().consensus.voters().len() == west
+            leader.node.topology().recovery_plan().is_some()
+                && leader.driver.inner().consensus.voters().len() == west
         })
     }
 
     fn is_undone(&self) -> bool {
         let running = self.network.wires().running.clone();
-        running
-            .values()
-            .all(|member| member.node.recovery_plan().is_none() && !member.driver.inner().links.is_fenced())
+        running.values().all(|member| {
+            member.node.topology().recovery_plan().is_none() && !member.driver.inner().links.is_fenced()
+        })
     }
 }
 

@@ -12,10 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, Severity};
-use crate::{
-    node::Node,
-    sync::{Mutex, MutexGuard},
-};
+use crate::sync::{Mutex, MutexGuard};
 
 /// Before its irreversible step, an operation is undone after this time without progress.
 pub(crate) const UNDO_AFTER: Duration = Duration::from_secs(20);
@@ -73,7 +70,7 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    pub(super) fn finding(&self) -> Option<Finding> {
+    pub fn finding(&self) -> Option<Finding> {
         let sentence = self.stalled.then(|| format!("An operation has stalled: {}.", self.description))?;
         let finding = Finding { reason: self.problem.clone(), ..Finding::new(Severity::Warn, sentence) };
         Some(match &self.remedy {
@@ -173,38 +170,22 @@ impl Operations {
         Progress(running)
     }
 
-    fn list(&self) -> Vec<Operation> {
+    pub fn list(&self) -> Vec<Operation> {
         self.lock().iter().filter_map(Weak::upgrade).map(|running| Progress(running).describe()).collect()
-    }
-}
-
-impl Node {
-    pub(crate) fn own_operations(&self) -> Vec<Operation> {
-        self.operations.list().into_iter().map(|own| Operation { node: self.name(), ..own }).collect()
-    }
-
-    /// The operations of all members of this set that answer.
-    pub(super) fn set_operations(&self) -> Vec<Operation> {
-        [self.own_operations(), self.set_view().operations.clone()].concat()
-    }
-
-    /// The operations of the whole cluster, also of sets that have no slots yet.
-    pub(crate) fn all_operations(&self) -> Vec<Operation> {
-        let mut all = self.set_operations();
-        all.extend(self.survey.answers().range(Some(0)..).flat_map(|(_, state)| state.operations.clone()));
-        all
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::status::HealthMonitor;
 
     #[tokio::test(start_paused = true)]
     async fn an_operation_without_progress_is_a_finding_until_it_advances_or_ends() {
-        let node = Node::simulated();
-        let is_reported = || node.verdict().findings.iter().any(|found| found.sentence.contains("copying"));
-        let progress = node.operations.begin(Kind::Copy, "copying");
+        let monitor = HealthMonitor::simulated();
+        let is_reported =
+            || monitor.verdict().findings.iter().any(|found| found.sentence.contains("copying"));
+        let progress = monitor.operations.begin(Kind::Copy, "copying");
         progress.set_bytes(1, Some(9));
         assert!(!is_reported());
         sleep(STALLED_AFTER).await;
@@ -213,7 +194,7 @@ mod tests {
         progress.set_bytes(2, Some(19));
         assert!(!is_reported());
         drop(progress);
-        assert_eq!(node.all_operations(), []);
+        assert_eq!(monitor.all_operations(), []);
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,11 +5,15 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use emberkeep_storage::{Moment, UnixMillis};
+use emberkeep_storage::{Moment, Role, UnixMillis};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::node::{Node, Role, Status, error::Result};
+use super::ConfigStore;
+use crate::node::{
+    error::Result,
+    report::{Check, Status},
+};
 
 /// A smaller change is not stored.
 const CHANGE_MIN_MS: u64 = 2000;
@@ -51,19 +55,23 @@ impl ClockLag {
     }
 }
 
-impl Node {
+impl ConfigStore {
     /// As it is stored.
-    pub(crate) fn clock_lag(&self) -> ClockLag {
+    pub fn clock_lag(&self) -> ClockLag {
         self.document().map(|document| document.clock_lag).unwrap_or_default()
     }
 
     /// The lag in milliseconds, if this primary has to store it. In a set, a quorum's clocks must show the change.
     fn unstored_lag(&self) -> Option<u64> {
-        if self.role() != Role::Primary || self.is_memory_only() {
+        if self.log.role() != Role::Primary || self.storage.is_memory_only() {
             return None;
         }
-        let skews = if self.engine.is_member() { self.set_view().quorum_skews? } else { Default::default() };
-        let (moment, stored) = (self.engine.moment(), self.clock_lag().0);
+        let skews = if self.storage.engine.is_member() {
+            self.log.set_view().quorum_skews?
+        } else {
+            Default::default()
+        };
+        let (moment, stored) = (self.storage.engine.moment(), self.clock_lag().0);
         let [least, most] =
             skews.map(|skew| skew.to_remote(moment.now()).0.saturating_sub(moment.engine_now().0));
         // It moves only as far as a whole quorum of clocks has moved.
@@ -79,10 +87,10 @@ impl Node {
     ///
     /// # Errors
     /// `NeedsUpgrade`; those of a write.
-    pub(crate) async fn store_clock_lag(&self) -> Result<()> {
+    pub async fn store_clock_lag(&self) -> Result<()> {
         let wanted = || self.unstored_lag().filter(|lag_ms| self.may_store(*lag_ms));
         let Some(mut lag_ms) = wanted() else { return Ok(()) };
-        while self.engine.is_member() {
+        while self.storage.engine.is_member() {
             sleep(SET_SETTLES).await;
             let Some(again) = wanted() else { return Ok(()) };
             if mem::replace(&mut lag_ms, again).abs_diff(again) < CHANGE_MIN_MS {
@@ -94,13 +102,13 @@ impl Node {
             document.clock_lag = ClockLag(lag_ms);
             Ok(())
         })?;
-        self.wait_for(barrier).await?;
+        self.log.wait_for(barrier).await?;
         tracing::info!(lag_ms, "the system clock has changed: TTLs stay as they are, also after a restart");
         Ok(())
     }
 
     /// Keeps the stored lag up to date. Never returns.
-    pub(crate) async fn watch_clock(self: Arc<Self>) {
+    pub async fn watch_clock(self: Arc<Self>) {
         let mut has_failed = false;
         loop {
             sleep(CHECK_EVERY).await;
@@ -113,8 +121,11 @@ impl Node {
     }
 
     /// For a shutdown: the operator may have just corrected the clock.
-    pub(crate) async fn flush_clock_lag(&self) {
-        if self.engine.is_member() && self.role() != Role::Primary && !self.is_memory_only() {
+    pub async fn flush_clock_lag(&self) {
+        if self.storage.engine.is_member()
+            && self.log.role() != Role::Primary
+            && !self.storage.is_memory_only()
+        {
             // If all members stop at once, the primary needs this one for its quorum.
             timeout(FLUSH_DEADLINE, self.own_lag_stored()).await.ok();
             return;
@@ -132,12 +143,12 @@ impl Node {
         let is_ahead = |moment: Moment| {
             moment.now().0 >= self.clock_lag().to_system(moment.engine_now()).0 + CHANGE_MIN_MS
         };
-        while is_ahead(self.engine.moment()) {
+        while is_ahead(self.storage.engine.moment()) {
             sleep(FLUSH_POLL).await;
         }
     }
 
-    pub(in crate::node) fn clock_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn clock_check(&self) -> Option<Check> {
         let what = "a change of the system clock is not stored yet, so a restart would change TTLs";
         let lag_ms = self.unstored_lag()?;
         let remedy = if self.may_store(lag_ms) { "" } else { ": run `emberkeep cluster upgrade`" };
@@ -153,6 +164,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::node::Node;
 
     const MINUTE: Duration = Duration::from_secs(60);
     const HOUR_MS: i64 = 3_600_000;
@@ -165,7 +177,7 @@ mod tests {
             }
         };
         tokio::select! {
-            stored = node.store_clock_lag() => stored.unwrap(),
+            stored = node.config().store_clock_lag() => stored.unwrap(),
             () = commit => {}
         }
     }
@@ -180,9 +192,9 @@ mod tests {
         node.engine.put("session", write).unwrap().wait().unwrap();
         for (restarts, jump_ms) in (1..).zip([0, HOUR_MS, -2 * HOUR_MS]) {
             clock.jump_wall(jump_ms);
-            assert_eq!(node.clock_check().is_some(), jump_ms != 0);
+            assert_eq!(node.config().clock_check().is_some(), jump_ms != 0);
             store(&node).await;
-            assert!(node.clock_check().is_none());
+            assert!(node.config().clock_check().is_none());
             disk = disk.after_kill();
             clock.advance(MINUTE);
             node = Node::simulated_with(&disk, Arc::new(clock.clone()));
@@ -199,11 +211,11 @@ mod tests {
         node.engine.put("session", write).unwrap().wait().unwrap();
         clock.jump_wall(5000);
         store(&node).await;
-        assert_eq!(node.format_version(), 1);
-        assert!(node.clock_check().unwrap().2.contains("cluster upgrade"));
-        node.upgrade_format().await.unwrap();
+        assert_eq!(node.config().format_version(), 1);
+        assert!(node.config().clock_check().unwrap().2.contains("cluster upgrade"));
+        node.config().upgrade_format().await.unwrap();
         store(&node).await;
-        assert_eq!(node.clock_lag().span(), Duration::from_secs(5));
+        assert_eq!(node.config().clock_lag().span(), Duration::from_secs(5));
     }
 
     #[test]

@@ -5,15 +5,16 @@
 
 use std::time::Duration;
 
-use emberkeep_storage::{Eviction, Scope};
+use emberkeep_storage::{Eviction, Scope, Settings};
 use tracing::level_filters::LevelFilter;
 
-use super::{policy::Policy, set_settings::Values};
+use super::LiveSettings;
 use crate::node::{
-    Node, Settings,
     access::Caller,
+    blocking::run_blocking,
+    configuration::set_settings::Values,
     error::{Code, Error, Result},
-    run_blocking,
+    storage::policy::Policy,
 };
 
 /// The settings to change. `None` leaves a setting unchanged.
@@ -47,24 +48,20 @@ impl Change {
 /// Sets the level of the log.
 pub type SetLogLevel = fn(&str) -> Result<()>;
 
-impl Node {
+impl LiveSettings {
     /// Registers the function that sets the log level.
     pub fn on_log_level(&self, set: SetLogLevel) {
         self.set_log_level.get_or_init(|| set);
     }
 
-    /// Changes settings. `by`: the requester, for the log. If the policy evicts nothing, the cache may stay above a new memory limit,
-    /// and refuses writes until entries are deleted.
-    ///
-    /// # Errors
-    /// `InvalidArgument`: nothing has changed.
+    /// Changes settings.
     pub async fn change(&self, change: Change, by: &str) -> Result<()> {
         self.change_with(change, Scope::Standard, None, (by, None)).await
     }
 
-    /// Changes settings like [`Node::change`], with the scope of a new policy, and new letters of `notify-keyspace-events`. The
+    /// Changes settings like `LiveSettings::change`, with the scope of a new policy, and new letters of `notify-keyspace-events`. The
     /// primary of a set checks the `caller`.
-    pub(crate) async fn change_with(
+    pub async fn change_with(
         &self,
         change: Change,
         scope: Scope,
@@ -96,7 +93,7 @@ impl Node {
     }
 
     /// As [`change_with`](Self::change_with), but on this node only.
-    pub(crate) async fn change_here(&self, change: Change, scope: Scope, by: &str) -> Result<()> {
+    pub async fn change_here(&self, change: Change, scope: Scope, by: &str) -> Result<()> {
         self.check_change(&change)?;
         if change.is_empty() {
             return Ok(());
@@ -104,7 +101,7 @@ impl Node {
         let Change { eviction, max_bytes, fsync_interval, rate_limit, log_level } = change;
         if let Some(interval) = fsync_interval {
             // First, because it can be refused.
-            self.engine.set_fsync_interval(interval).map_err(Error::from_engine)?;
+            self.storage.engine.set_fsync_interval(interval).map_err(Error::from_engine)?;
         }
         let eviction = eviction.map(|eviction| Policy { eviction, scope });
         let (policy, level) = (eviction.map(Policy::name), log_level.as_deref());
@@ -114,13 +111,13 @@ impl Node {
             set(level)?;
         }
         if let Some(limit) = rate_limit {
-            self.set_rate_limit(Some(limit).filter(|limit| *limit > 0));
+            self.access.set_rate_limit(Some(limit).filter(|limit| *limit > 0));
         }
         if let Some(eviction) = eviction {
-            self.set_policy(eviction).await?;
+            self.storage.set_policy(eviction).await?;
         }
         if let Some(max) = max_bytes {
-            let engine = self.engine.clone();
+            let engine = self.storage.engine.clone();
             match run_blocking(move || engine.set_max_bytes(max).map_err(Error::from_engine)).await {
                 // The limit applies, and health says that the cache is full.
                 Err(error) if error.code() == Code::CacheFull => {}
@@ -134,35 +131,35 @@ impl Node {
     ///
     /// # Errors
     /// `InvalidArgument` without a tier, and if the data that cannot spill does not fit.
-    pub(crate) fn set_max_resident(&self, max_resident: u64, by: &str) -> Result<()> {
-        self.engine.set_max_resident(max_resident).map_err(Error::from_engine)?;
+    pub fn set_max_resident(&self, max_resident: u64, by: &str) -> Result<()> {
+        self.storage.engine.set_max_resident(max_resident).map_err(Error::from_engine)?;
         tracing::info!(target: "audit", max_resident, "settings were changed by={by}");
         Ok(())
     }
 
     /// The time after which a change leads to a snapshot on the disk. `None`: there are no timed snapshots.
-    pub(crate) fn checkpoint_interval(&self) -> Option<Duration> {
-        self.engine.checkpoint_interval().filter(|_| !self.is_memory_only())
+    pub fn checkpoint_interval(&self) -> Option<Duration> {
+        self.storage.engine.checkpoint_interval().filter(|_| !self.storage.is_memory_only())
     }
 
     /// Changes the interval of timed snapshots on this node. `by`: the requester, for the log.
-    pub(crate) fn set_checkpoint_interval(&self, interval: Option<Duration>, by: &str) {
+    pub fn set_checkpoint_interval(&self, interval: Option<Duration>, by: &str) {
         let checkpoint_interval_s = interval.map_or(0, |interval| interval.as_secs());
         tracing::info!(target: "audit", checkpoint_interval_s, "settings were changed by={by}");
-        self.engine.set_checkpoint_interval(interval);
+        self.storage.engine.set_checkpoint_interval(interval);
     }
 
-    pub(crate) fn check_change(&self, change: &Change) -> Result<()> {
+    pub fn check_change(&self, change: &Change) -> Result<()> {
         if change.eviction == Some(Eviction::Custom) {
             return Err(Error::invalid(
                 "the eviction policy custom is only for programs that embed the engine",
             ));
         }
         if let Some(max) = change.max_bytes {
-            let settings = Settings { max_bytes: Some(max), ..self.settings().clone() };
+            let settings = Settings { max_bytes: Some(max), ..self.storage.settings().clone() };
             settings.validate().map_err(Error::from_engine)?;
             // A set stores a limit together with the flag that it overrides.
-            if self.is_member() && self.settings().max_bytes.is_none() {
+            if self.log.is_member() && self.storage.settings().max_bytes.is_none() {
                 let what = "this server was started without a memory limit: restart it with --max-memory";
                 return Err(Error::invalid(what));
             }
@@ -182,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_wrong_value_and_nothing_changes() {
-        let node = Node::simulated();
+        let live = LiveSettings::simulated();
         let right = Change {
             eviction: Some(Eviction::Lru),
             max_bytes: Some(1 << 20),
@@ -196,11 +193,11 @@ mod tests {
             // This one syncs before it acknowledges.
             Change { fsync_interval: Some(Duration::from_millis(50)), ..right.clone() },
         ] {
-            node.change(wrong, "a test").await.unwrap_err();
-            assert_eq!((node.eviction(), node.rate_limit()), (Eviction::S3Fifo, None));
+            live.change(wrong, "a test").await.unwrap_err();
+            assert_eq!((live.storage.eviction(), live.access.rate_limit()), (Eviction::S3Fifo, None));
         }
-        node.change(right, "a test").await.unwrap();
-        assert_eq!((node.eviction(), node.rate_limit()), (Eviction::Lru, Some(7)));
-        assert_eq!(node.stats().max_bytes, Some(1 << 20));
+        live.change(right, "a test").await.unwrap();
+        assert_eq!((live.storage.eviction(), live.access.rate_limit()), (Eviction::Lru, Some(7)));
+        assert_eq!(live.storage.stats().max_bytes, Some(1 << 20));
     }
 }

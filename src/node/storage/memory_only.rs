@@ -7,10 +7,8 @@ use std::sync::Arc;
 
 use emberkeep_storage::{Components, Fsync, Level, Settings, Stats, vfs::memory::MemoryVfs};
 
-use crate::node::{
-    Node,
-    error::{Error, Result},
-};
+use super::Storage;
+use crate::node::error::{Error, Result};
 
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// A snapshot replaces the log when that is longer than the last snapshot, within these bounds.
@@ -35,18 +33,18 @@ pub(in crate::node) fn engine_parts(settings: Settings, components: Components) 
     (settings, Components { vfs, ..components })
 }
 
-impl Node {
+impl Storage {
     /// Whether nothing of this node is on a disk.
-    pub(crate) fn is_memory_only(&self) -> bool {
+    pub fn is_memory_only(&self) -> bool {
         self.settings.fsync == Fsync::Off
     }
 
-    pub(crate) fn is_member_without_disk(&self) -> bool {
-        self.is_memory_only() && self.is_member()
+    pub fn is_member_without_disk(&self) -> bool {
+        self.is_memory_only() && self.engine.is_member()
     }
 
-    /// [`Node::stats`] for operators. A log or a snapshot in memory counts as none.
-    pub(crate) fn reported_stats(&self) -> Stats {
+    /// `Storage::stats` for operators. A log or a snapshot in memory counts as none.
+    pub fn reported_stats(&self) -> Stats {
         let mut stats = self.stats();
         if self.is_member_without_disk() {
             (stats.written, stats.durable, stats.unsynced_bytes, stats.syncs, stats.log_bytes) =
@@ -57,7 +55,7 @@ impl Node {
     }
 
     /// The level at which the engine lets others see a write. Without a disk, that of a member still means a quorum.
-    pub(crate) fn commit_level(&self) -> Level {
+    pub fn commit_level(&self) -> Level {
         self.engine.settings().fsync.level()
     }
 

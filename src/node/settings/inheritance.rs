@@ -3,12 +3,19 @@
 
 use std::collections::BTreeSet;
 
+use emberkeep_storage::Role;
 use serde::{Deserialize, Serialize};
 
-use super::{set_settings::Values, upgrade::FORMAT_OPERATIONS};
-use crate::{
-    node::{Node, Policy, Role, Status, error::Result},
-    placement::{FIRST, Placement},
+use super::LiveSettings;
+use crate::node::{
+    configuration::{
+        document::{inherited, is_joined},
+        set_settings::Values,
+        upgrade::FORMAT_OPERATIONS,
+    },
+    error::Result,
+    report::{Check, Status},
+    storage::policy::Policy,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,46 +27,41 @@ pub(crate) struct Inheritance {
     format: u16,
 }
 
-/// Whether this is the place of a set that has inherited its settings.
-pub(super) fn is_joined(placement: &Placement) -> bool {
-    !placement.is_awaited() && placement.own != FIRST
-}
-
-impl Node {
+impl LiveSettings {
     /// What this set, the first, passes on.
-    pub(crate) fn inheritance(&self) -> Result<Inheritance> {
+    pub fn inheritance(&self) -> Result<Inheritance> {
         let (eviction, notifications) =
-            (self.policy().name().to_owned(), self.notifications().borrow().clone());
+            (self.storage.policy().name().to_owned(), self.notifications().borrow().clone());
         Ok(Inheritance {
             eviction,
             notifications,
-            functions: self.document()?.functions,
-            format: self.format_version(),
+            functions: self.config.document()?.functions,
+            format: self.config.format_version(),
         })
     }
 
     /// Stores an inheritance in the log of this set, and applies it. May be repeated. `needs_format`: zones or the
     /// autoscaler would not work without the format of the cluster, so the join is retried instead.
-    pub(crate) async fn inherit(
+    pub async fn inherit(
         &self,
         Inheritance { eviction, notifications, functions, format }: Inheritance,
         needs_format: bool,
     ) -> Result<()> {
         let own = self.inheritance()?;
         // Up to version 3, an earlier release among the members keeps the version, and the set still works.
-        if let Err(error) = self.upgrade_format_to(format).await {
+        if let Err(error) = self.config.upgrade_format_to(format).await {
             if needs_format || format >= FORMAT_OPERATIONS {
                 return Err(error);
             }
             tracing::warn!("this set keeps an older format than its cluster: {error}");
         }
         if functions != own.functions {
-            self.upgrade_format().await?;
-            let ((), barrier) = self.change_document(|document| {
+            self.config.upgrade_format().await?;
+            let ((), barrier) = self.config.change_document(|document| {
                 document.functions = functions;
                 Ok(())
             })?;
-            self.wait_for(barrier).await?;
+            self.log.wait_for(barrier).await?;
         }
         let change = Values {
             // Sets may differ in size.
@@ -68,14 +70,14 @@ impl Node {
             notifications: Some(notifications).filter(|letters| *letters != own.notifications),
         };
         if change != Values::default() && !self.change_set(change.clone(), None).await? {
-            self.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await?;
+            self.log.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await?;
             self.apply_set_settings()?;
         }
         Ok(())
     }
 
-    pub(crate) fn has_joined(&self) -> bool {
-        self.placement().is_some_and(|placement| is_joined(&placement))
+    pub fn has_joined(&self) -> bool {
+        self.topology.placement().is_some_and(|placement| is_joined(&placement))
     }
 
     /// On a set of one node: replaces inherited settings with an operator's change, or a restart would bring them back.
@@ -86,23 +88,24 @@ impl Node {
             eviction: stored.eviction.and(change.eviction),
             notifications: stored.notifications.and(change.notifications),
         };
-        if change == Values::default() || !self.has_joined() || self.role() != Role::Primary {
+        if change == Values::default() || !self.has_joined() || self.log.role() != Role::Primary {
             return Ok(());
         }
-        self.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await
+        self.log.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await
     }
 
     /// At the startup or the promotion of a set of one node. The engine has taken the eviction policy already.
-    pub(crate) fn resume_inherited(&self) {
+    pub fn resume_inherited(&self) {
         if let Some(letters) = self.stored_settings().notifications.filter(|_| self.has_joined()) {
             self.set_notifications(letters);
         }
     }
 
     /// Warns of an explicit flag that a joined set does not use.
-    pub(in crate::node) fn flags_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn flags_check(&self) -> Option<Check> {
         let flags = self.has_joined().then(|| self.explicit_flags())?;
-        let (policy, letters) = (self.policy().name().to_owned(), self.notifications().borrow().clone());
+        let (policy, letters) =
+            (self.storage.policy().name().to_owned(), self.notifications().borrow().clone());
         let differs = |name, flag: Option<String>, used: String| {
             let flag = flag.filter(|flag| *flag != used)?;
             Some(format!(
@@ -116,5 +119,15 @@ impl Node {
             letters,
         ))?;
         Some(("flags", Status::Warn, why))
+    }
+
+    /// As [`inherit`], for the policy of a replica that is about to be promoted.
+    pub(in crate::node) async fn inherit_policy(&self) -> Result<()> {
+        self.resume_inherited();
+        let own = self.storage.policy();
+        match inherited(self.stored_settings().eviction, own, self.has_joined()) {
+            policy if policy == own => Ok(()),
+            policy => self.storage.set_policy(policy).await,
+        }
     }
 }

@@ -5,19 +5,26 @@
 //!
 //! A *stop* is import mode without an import: the set keeps its keys, and takes no batches either. It is the pause of the way back.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use emberkeep_client::{peer::nonce, slot_of};
+use emberkeep_storage::{Aborted, AckBarrier, DataType, Element, Key, Role, Transaction};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use crate::node::configuration::document::{Import, ImportState};
 use crate::{
     node::{
-        AckBarrier, DATABASES, DataType, Element, Key, Node, Role, Status,
-        configuration::document::{Document, refuse_if_fenced},
+        DATABASES,
+        configuration::{
+            ConfigStore,
+            document::{Document, refuse_if_fenced},
+            upgrade::FORMAT_ZONES,
+        },
         error::{Code, Error, Result},
-        transaction::{Aborted, Transaction},
-        upgrade::FORMAT_ZONES,
+        replication::ReplicatedLog,
+        report::{Check, Status},
+        storage::Storage,
+        topology::Topology,
     },
     placement::{FIRST, Slots},
 };
@@ -64,27 +71,44 @@ fn positions_key(document: &Document) -> Option<Vec<u8>> {
     (0u32..).map(|number| number.to_string().into_bytes()).find(|key| slots.has(slot_of(key)))
 }
 
-impl Node {
-    /// The last import.
-    pub(crate) fn import(&self) -> Option<Import> {
-        self.cached_document().import.clone()
+/// Begins, advances and ends import mode. Its state is in the configuration.
+pub(crate) struct ImportMode {
+    pub(super) storage: Arc<Storage>,
+    pub(super) log: Arc<ReplicatedLog>,
+    pub(super) config: Arc<ConfigStore>,
+    pub(super) topology: Arc<Topology>,
+}
+
+impl ImportMode {
+    pub(super) fn new(topology: &Arc<Topology>) -> Arc<ImportMode> {
+        Arc::new(ImportMode {
+            storage: topology.storage.clone(),
+            log: topology.log.clone(),
+            config: topology.config.clone(),
+            topology: topology.clone(),
+        })
     }
 
-    pub(crate) fn is_importing(&self) -> bool {
-        self.cached_document().is_importing()
+    /// The last import.
+    pub fn import(&self) -> Option<Import> {
+        self.config.cached_document().import.clone()
+    }
+
+    pub fn is_importing(&self) -> bool {
+        self.config.cached_document().is_importing()
     }
 
     /// Whether writes are stopped for the way back.
-    pub(crate) fn has_stopped_writes(&self) -> bool {
-        self.cached_document().import.as_ref().is_some_and(Import::is_stop)
+    pub fn has_stopped_writes(&self) -> bool {
+        self.config.cached_document().import.as_ref().is_some_and(Import::is_stop)
     }
 
     /// Whether no database has a key.
-    pub(crate) fn has_no_keys(&self) -> bool {
-        (0..DATABASES).all(|database| self.count(database).is_ok_and(|count| count == 0))
+    pub fn has_no_keys(&self) -> bool {
+        (0..DATABASES).all(|database| self.storage.engine.count(database).is_ok_and(|count| count == 0))
     }
 
-    pub(in crate::node) fn import_check(&self) -> Option<(&'static str, Status, String)> {
+    pub(in crate::node) fn import_check(&self) -> Option<Check> {
         let what = "import mode: clients cannot write, and nothing is evicted, until `import --cut-over` or `import --abort`";
         let what = if self.has_stopped_writes() { IS_STOPPED } else { what };
         self.is_importing().then(|| ("import", Status::Warn, what.to_owned()))
@@ -92,10 +116,10 @@ impl Node {
 
     /// Whether this set has stored a batch of each shard lately. A set without slots gets none.
     pub(in crate::node) fn import_advances(&self) -> bool {
-        let Some(bytes) = &positions_key(&self.cached_document()) else { return true };
+        let Some(bytes) = &positions_key(&self.config.cached_document()) else { return true };
         let (entry, now) = (
-            self.look_up(Key { namespace: HIDDEN, bytes }, false, &mut AckBarrier::default()),
-            self.engine.now(),
+            self.storage.engine.peek(Key { namespace: HIDDEN, bytes }).defer(&mut AckBarrier::default()),
+            self.storage.engine.now(),
         );
         let fields = entry.iter().flat_map(|entry| entry.collection(now)).flat_map(|hash| hash.iter());
         let times = fields.filter(|field| field.name.starts_with(STORED_AT.as_bytes()));
@@ -104,9 +128,9 @@ impl Node {
     }
 
     /// Begins import mode, unless it has begun.
-    pub(crate) async fn begin_import(&self) -> Result<()> {
-        self.require_format(FORMAT_ZONES, "imports that follow a server")?;
-        if self.settings().default_ttl.or(self.settings().max_age).is_some() {
+    pub async fn begin_import(&self) -> Result<()> {
+        self.config.require_format(FORMAT_ZONES, "imports that follow a server")?;
+        if self.storage.settings().default_ttl.or(self.storage.settings().max_age).is_some() {
             return Err(Error::invalid(
                 "an import keeps the TTLs of its source: start the server without --default-ttl and --max-age",
             ));
@@ -138,22 +162,17 @@ impl Node {
         if !self.has_no_keys() {
             return self.end_import(&id, ImportState::Aborted).await.and(Err(not_empty()));
         }
-        self.wait_for(barrier).await
+        self.log.wait_for(barrier).await
     }
 
     /// May be repeated with the same `end`.
-    pub(crate) async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
+    pub async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
         self.end_import_by(id, end, None).await
     }
 
     /// With an `attempt`, only while the note [`ATTEMPT`] names it. So a tool that has removed the note knows that the source may take
     /// writes again, even if a request of that attempt is still under way.
-    pub(crate) async fn end_import_by(
-        &self,
-        id: &str,
-        end: ImportState,
-        attempt: Option<&str>,
-    ) -> Result<()> {
+    pub async fn end_import_by(&self, id: &str, end: ImportState, attempt: Option<&str>) -> Result<()> {
         let barrier = self.change_import(|document| {
             let import = document
                 .import
@@ -170,13 +189,13 @@ impl Node {
             import.state = end;
             Ok(())
         })?;
-        self.wait_for(barrier).await?;
+        self.log.wait_for(barrier).await?;
         self.forget_positions().await
     }
 
     /// Refuses all writes until [`resume_writes`](Self::resume_writes). May be repeated.
-    pub(crate) async fn stop_writes(&self) -> Result<()> {
-        self.require_format(FORMAT_ZONES, "stops of writes")?;
+    pub async fn stop_writes(&self) -> Result<()> {
+        self.config.require_format(FORMAT_ZONES, "stops of writes")?;
         let barrier = self.change_import(|document| {
             let (ended, mut notes) = match document.import.clone() {
                 Some(last) if last.is_stop() => return Ok(()),
@@ -194,11 +213,11 @@ impl Node {
             document.import = Some(Import { id: nonce(), state: ImportState::Running, notes });
             Ok(())
         })?;
-        self.wait_for(barrier).await
+        self.log.wait_for(barrier).await
     }
 
     /// Ends a stop, if there is one.
-    pub(crate) async fn resume_writes(&self) -> Result<()> {
+    pub async fn resume_writes(&self) -> Result<()> {
         let barrier = self.change_import(|document| {
             if let Some(import) = &mut document.import
                 && let Some(ended) = import.notes.remove(STOPPED)
@@ -207,17 +226,11 @@ impl Node {
             }
             Ok(())
         })?;
-        self.wait_for(barrier).await
+        self.log.wait_for(barrier).await
     }
 
     /// An empty text removes the note. `expected`: only if the note has this text, or the new one already.
-    pub(crate) async fn note_import(
-        &self,
-        id: &str,
-        name: &str,
-        text: &str,
-        expected: Option<&str>,
-    ) -> Result<()> {
+    pub async fn note_import(&self, id: &str, name: &str, text: &str, expected: Option<&str>) -> Result<()> {
         let barrier = self.change_import(|document| {
             let notes = &mut document
                 .import
@@ -236,17 +249,17 @@ impl Node {
             };
             Ok(())
         })?;
-        self.wait_for(barrier).await
+        self.log.wait_for(barrier).await
     }
 
     fn change_import(&self, change: impl FnOnce(&mut Document) -> Result<()>) -> Result<AckBarrier> {
-        let ((), barrier) = self.change_document(|document| {
-            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
+        let ((), barrier) = self.config.change_document(|document| {
+            refuse_if_fenced(document.is_fenced || self.topology.distrusts_map())?;
             let was_importing = document.is_importing();
             change(document)?;
             // The first set plans no moves during an import. A new epoch discards a plan from before, and causes one afterwards.
             if was_importing != document.is_importing()
-                && !self.is_detached()
+                && !self.topology.is_detached()
                 && let Some(placement) =
                     document.placement.as_mut().filter(|placement| placement.own == FIRST)
             {
@@ -266,11 +279,12 @@ impl Node {
         &self,
         work: impl Fn(&mut Transaction<'_>, Key<'_>) -> T,
     ) -> Result<T> {
-        let Some(bytes) = &positions_key(&self.cached_document()) else { return Ok(T::default()) };
+        let Some(bytes) = &positions_key(&self.config.cached_document()) else { return Ok(T::default()) };
         let mut barrier = AckBarrier::default();
-        let done = self.transact(&mut barrier, |tx| Ok(work(tx, Key { namespace: HIDDEN, bytes })));
-        self.engine.committed_config().await.map_err(Error::from_engine)?;
-        self.wait_for(barrier).await?;
+        let done =
+            self.storage.engine.transact(&mut barrier, |tx| Ok(work(tx, Key { namespace: HIDDEN, bytes })));
+        self.storage.engine.committed_config().await.map_err(Error::from_engine)?;
+        self.log.wait_for(barrier).await?;
         done.map_err(|aborted| match aborted {
             Aborted::Work(error) => error,
             Aborted::NoRoom(_) => Error::new(Code::Overloaded, "overloaded: the log has no room, try again"),
@@ -278,19 +292,21 @@ impl Node {
         })
     }
 
-    pub(crate) async fn import_status(&self) -> Result<ImportStatus> {
-        let (document, placement, set) = (self.cached_document(), self.placement(), self.replica_set());
+    pub async fn import_status(&self) -> Result<ImportStatus> {
+        let (document, placement, set) =
+            (self.config.cached_document(), self.topology.placement(), self.log.replica_set());
         let in_cluster =
             placement.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
         let ports = set.nodes().into_iter().chain(in_cluster).filter_map(|node| node.resp.clone());
         let nodes = self
+            .log
             .upstream()
             .and_then(|upstream| upstream.resp)
             .into_iter()
             .chain(ports)
             .map(|at| (at.host().to_owned(), at.port()))
             .collect();
-        let is_primary = self.role() == Role::Primary
+        let is_primary = self.log.role() == Role::Primary
             && !placement.as_ref().is_some_and(|placement| placement.is_awaited());
         let mut positions =
             if is_primary { self.with_positions(read_positions).await? } else { BTreeMap::new() };
@@ -307,7 +323,7 @@ impl Node {
 
     /// Makes a new transaction a batch of the import `id`, which takes a shard of the source from one position to another. An
     /// empty position is none.
-    pub(crate) fn advance_import(
+    pub fn advance_import(
         &self,
         tx: &mut Transaction<'_>,
         id: &str,
@@ -316,7 +332,7 @@ impl Node {
     ) -> Result<()> {
         // With all keys locked, the configuration cannot change.
         tx.import();
-        let document = self.cached_document();
+        let document = self.config.cached_document();
         let is_running = document.is_importing()
             && document.import.as_ref().is_some_and(|import| import.id == id && !import.is_stop());
         let bytes = &positions_key(&document).filter(|_| is_running).ok_or_else(|| Error::invalid(STALE))?;

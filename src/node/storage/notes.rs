@@ -4,15 +4,15 @@ use std::io::{self, Write as _};
 
 use emberkeep_storage::vfs::{OpenMode, read_exact_at};
 
-use super::NewFile;
-use crate::node::Node;
+use super::Storage;
+use crate::node::export::NewFile;
 
 /// Enough for the users of the longest ACL file.
 const LEN_MAX: u64 = 128 << 20;
 
-impl Node {
+impl Storage {
     /// `None` if it was never written. Blocks.
-    pub(crate) fn read_note(&self, name: &str) -> io::Result<Option<String>> {
+    pub fn read_note(&self, name: &str) -> io::Result<Option<String>> {
         let file = match self.vfs.open(&self.exports.dir().join(name), OpenMode::Read) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(None);
@@ -25,8 +25,8 @@ impl Node {
     }
 
     /// Replaces it atomically. Blocks.
-    pub(crate) fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
-        let _turn = self.deciding.lock();
+    pub fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
+        let _turn = self.writing_note.lock();
         let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), name, format!("{name}.tmp"))?;
         file.write_all(text.as_bytes())?;
         file.publish().map(drop)

@@ -5,27 +5,22 @@
 
 use emberkeep_storage::{AckBarrier, Level, MaySync};
 
-use crate::node::{
-    Node,
-    error::{Code, Error, Result},
-};
+use super::ReplicatedLog;
+use crate::node::error::{Code, Error, Result};
 
-impl Node {
+impl ReplicatedLog {
     /// Waits until the barrier is reached.
-    ///
-    /// # Errors
-    /// `OutcomeUnknown`: the log has stopped. None of the replies may be sent.
     pub async fn wait_for(&self, barrier: AckBarrier) -> Result<()> {
         let leader_lease = self.replication.leader_lease();
         let _counted =
             (leader_lease.allows_one() && !self.is_reached(barrier)).then(|| leader_lease.await_quorum());
-        self.engine.wait_for(barrier).await.map_err(Error::from_commit)
+        self.storage.engine.wait_for(barrier).await.map_err(Error::from_commit)
     }
 
-    /// As [`Node::wait_for`] on the primary of a replica set, but its own disk is enough while the quorum is not far behind.
-    pub(crate) async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
+    /// As `ReplicatedLog::wait_for` on the primary of a replica set, but its own disk is enough while the quorum is not far behind.
+    pub async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
         let (mut stored, mut committed) =
-            (self.replication.leader_lease().stored(), self.engine.wait_for(barrier));
+            (self.replication.leader_lease().stored(), self.storage.engine.wait_for(barrier));
         loop {
             let last = *stored.borrow_and_update();
             // Checked second: a later term may have stored frames behind a lost one.
@@ -35,7 +30,7 @@ impl Node {
             if last >= barrier.last_on_disk() {
                 return Ok(());
             }
-            self.engine.propose_ahead(last).map_err(Error::from_commit)?;
+            self.storage.engine.propose_ahead(last).map_err(Error::from_commit)?;
             tokio::select! {
                 biased;
                 done = &mut committed => return done.map_err(Error::from_commit),
@@ -44,45 +39,42 @@ impl Node {
         }
     }
 
-    /// Whether [`Node::wait_for`] would return at once, with an error or without.
+    /// Whether `ReplicatedLog::wait_for` would return at once, with an error or without.
     pub fn is_reached(&self, barrier: AckBarrier) -> bool {
-        self.engine.is_reached(barrier)
+        self.storage.engine.is_reached(barrier)
     }
 
-    /// As [`Node::wait_for`], but blocks this thread, as far as `may_sync` permits. Returns whether the barrier is reached.
-    ///
-    /// # Errors
-    /// As [`Node::wait_for`].
+    /// As `ReplicatedLog::wait_for`, but blocks this thread, as far as `may_sync` permits.
     pub fn wait_inline(&self, barrier: AckBarrier, may_sync: MaySync) -> Result<bool> {
-        self.engine.wait_inline(barrier, may_sync).map_err(Error::from_commit)
+        self.storage.engine.wait_inline(barrier, may_sync).map_err(Error::from_commit)
     }
 
     /// Requests the commit without waiting: no reply depends on it.
     pub fn request(&self, barrier: AckBarrier) {
-        drop(self.engine.wait_for(barrier));
+        drop(self.storage.engine.wait_for(barrier));
     }
 
     /// Starts the commit for replies that wait. The primary of a replica set proposes their writes in this thread.
     pub(in crate::node) fn begin_commit(&self, barrier: AckBarrier) {
         if !self.is_reached(barrier) {
             // The waiting replies learn of a halted log.
-            self.engine.propose_inline(None).ok();
+            self.storage.engine.propose_inline(None).ok();
             self.request(barrier);
         }
     }
 
     /// A barrier that requires all writes so far to be on the disk.
     pub fn barrier_now(&self) -> AckBarrier {
-        self.engine.barrier_now()
+        self.storage.engine.barrier_now()
     }
 
     /// The barrier of a reply that any write so far may have changed.
-    pub(crate) fn barrier_of_counts(&self) -> AckBarrier {
-        if self.commit_level() == Level::Disk { self.barrier_now() } else { AckBarrier::default() }
+    pub fn barrier_of_counts(&self) -> AckBarrier {
+        if self.storage.commit_level() == Level::Disk { self.barrier_now() } else { AckBarrier::default() }
     }
 
     /// As [`room`](Self::room), but leaves it to the retry to report a full disk, because a delete or a consumer has a reserve there.
-    pub(crate) async fn room_for_retry(&self, bytes: usize) -> Result<()> {
+    pub async fn room_for_retry(&self, bytes: usize) -> Result<()> {
         match self.room(bytes).await {
             Err(error) if error.code() == Code::StorageFull => {
                 tokio::time::sleep(std::time::Duration::from_millis(5)).await
@@ -93,15 +85,11 @@ impl Node {
     }
 
     /// Waits for room for a write of this many bytes, after one was refused as overloaded.
-    ///
-    /// # Errors
-    /// `StorageFull`, `WalWriteFailed`, `ShuttingDown`; `Overloaded` if there is still no room after some seconds in
-    /// which no long write was being replicated.
     pub async fn room(&self, bytes: usize) -> Result<()> {
         loop {
-            match tokio::time::timeout(crate::node::READY_WAIT, self.engine.ready(bytes)).await {
+            match tokio::time::timeout(crate::node::READY_WAIT, self.storage.engine.ready(bytes)).await {
                 Ok(room) => break room.map_err(Error::from_engine)?,
-                Err(_) if let Some(problem) = self.tier_stats().and_then(|tier| tier.problem) => {
+                Err(_) if let Some(problem) = self.storage.tier_stats().and_then(|tier| tier.problem) => {
                     return Err(Error::from_engine(problem));
                 }
                 Err(_) if self.is_replicating() => {}
@@ -119,13 +107,13 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::node::{Condition, Key};
+    use crate::node::{Condition, Key, Node};
 
     #[test]
     fn a_wait_for_a_quorum_is_counted_until_it_ends() {
         let node = Node::simulated();
-        node.replication.leader_lease().allow_one();
-        let (waits, mut tx) = (node.replication.leader_lease().quorum_waits(), node.tx());
+        node.replication().leader_lease().allow_one();
+        let (waits, mut tx) = (node.replication().leader_lease().quorum_waits(), node.tx());
         tx.put_only(Key::from("key"), b"v", None, Condition::Always).unwrap();
         let mut waiting = Box::pin(node.wait_for(tx.abandon()));
         assert!((&mut waiting).now_or_never().is_none());

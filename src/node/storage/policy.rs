@@ -1,12 +1,9 @@
 //! The names of eviction policies: our own, and those of Redis.
 
-use emberkeep_storage::{Engine, Scope};
+use emberkeep_storage::{Engine, Eviction, Scope};
 
 use crate::{
-    node::{
-        Eviction,
-        error::{Error, Result},
-    },
+    node::error::{Error, Result},
     sync::Mutex,
 };
 

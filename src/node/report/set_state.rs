@@ -1,0 +1,138 @@
+//! What a node says about its replica set, and the last such answers of other sets.
+
+use std::collections::BTreeMap;
+
+use emberkeep_client::Address;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{
+    finding::{Finding, Severity::Note},
+    operations::Operation,
+    sizing::Sizing,
+};
+use crate::placement::zone_policy::ZoneState;
+/// Where a write is at least when it is acknowledged, the weakest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Guarantee {
+    /// The set does not answer, or runs an earlier release.
+    #[default]
+    Unknown,
+    /// In the memory of one process.
+    Memory,
+    /// In the memory of a quorum.
+    QuorumMemory,
+    /// In the page cache of one machine.
+    Os,
+    /// On one disk.
+    Disk,
+    /// On the disks of a quorum.
+    Quorum,
+}
+
+impl Guarantee {
+    /// Its name in JSON.
+    pub fn name(self) -> String {
+        serde_json::json!(self).as_str().expect("it is a name").to_owned()
+    }
+
+    /// What it may lose. `has_copies`: the operator has reason to expect more than one disk.
+    pub fn risk(self, has_copies: bool) -> Option<Finding> {
+        let (sentence, next) = match self {
+            Guarantee::Unknown => (
+                "The durability of some writes is not known.",
+                "A node of an earlier release does not report it.",
+            ),
+            Guarantee::Memory => (
+                "Not stored: confirmed writes can be lost when one server stops.",
+                "Its flags allow writes that are only in its memory.",
+            ),
+            Guarantee::QuorumMemory => (
+                "Not stored: all data is lost if most nodes stop together.",
+                "The nodes run with --memory-only.",
+            ),
+            Guarantee::Os => (
+                "Safe if the server crashes, but a power cut can lose the last writes.",
+                "With --fsync always it would lose nothing.",
+            ),
+            Guarantee::Disk if has_copies => (
+                "Some confirmed writes are on one disk only: the loss of that node can lose them.",
+                "A set has only one node, or runs with --min-write-level one.",
+            ),
+            Guarantee::Disk | Guarantee::Quorum => return None,
+        };
+        Some(Finding::new(Note, sentence).next(next))
+    }
+}
+
+/// What a node says about its set. Unknown fields are ignored, and missing ones claim nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SetState {
+    pub reads: bool,
+    pub writes: bool,
+    pub guarantee: Guarantee,
+    pub survives_failures: usize,
+    pub findings: Vec<Finding>,
+    /// The node that says this is the primary.
+    pub is_primary: bool,
+    pub memory: Memory,
+    pub format_version: u16,
+    pub zones: ZoneState,
+    pub sizing: Option<Sizing>,
+    pub operations: Vec<Operation>,
+    /// No node of the set has answered.
+    #[serde(skip)]
+    pub is_silent: bool,
+    /// The address of the primary, if it has answered.
+    #[serde(skip)]
+    pub primary: Option<Address>,
+}
+
+/// How full a set is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memory {
+    pub max_bytes: Option<u64>,
+    pub bytes: u64,
+    pub unevictable_bytes: u64,
+    pub never_evicts: bool,
+    /// With a tier: the bytes that can neither spill nor be evicted, and their limit.
+    pub kept_resident: Option<(u64, u64)>,
+    /// By how much `bytes` can grow before the set refuses producers for lack of disk space. `None`: no limit is known.
+    pub disk_room: Option<u64>,
+}
+
+impl SetState {
+    pub fn refuse_writes(&mut self, why: Finding) {
+        (self.writes, self.survives_failures) = (false, 0);
+        self.findings.push(why);
+    }
+}
+
+/// The last answers of the other sets by their numbers, and under `None` that of the primary which this node copies.
+#[derive(Debug, Default)]
+pub(crate) struct Survey(watch::Sender<Answers>);
+
+type Answers = BTreeMap<Option<u16>, SetState>;
+
+impl Survey {
+    pub fn answers(&self) -> watch::Ref<'_, Answers> {
+        self.0.borrow()
+    }
+
+    pub fn record(&self, set: Option<u16>, state: SetState) {
+        self.0.send_modify(|answers| drop(answers.insert(set, state)));
+    }
+
+    /// Forgets the sets that are no longer asked.
+    pub fn retain(&self, is_asked: impl Fn(Option<u16>) -> bool) {
+        self.0.send_modify(|answers| answers.retain(|set, _| is_asked(*set)));
+    }
+
+    /// Changes with each answer, and with each round of questions.
+    pub fn subscribe(&self) -> watch::Receiver<Answers> {
+        self.0.subscribe()
+    }
+}

@@ -1,0 +1,107 @@
+//! The engine of a node, with its clock and its files. This part knows no other node.
+
+pub(super) mod memory_only;
+mod notes;
+pub(super) mod policy;
+mod tier;
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use emberkeep_storage::{Engine, Eviction, Settings, Stats, UnixMillis, clock::Clock, vfs::Vfs};
+
+use self::policy::Policy;
+use crate::{
+    node::{blocking::run_blocking, error::Result, export::Exports},
+    sync::Mutex,
+};
+
+/// The data of one node.
+pub(crate) struct Storage {
+    pub(super) engine: Engine,
+    /// The settings at startup. The engine of a member without a disk has different ones.
+    settings: Settings,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) vfs: Arc<dyn Vfs>,
+    pub(super) exports: Arc<Exports>,
+    /// Held while a note is written.
+    writing_note: Mutex<()>,
+}
+
+impl Storage {
+    pub(super) fn new(
+        engine: Engine,
+        settings: Settings,
+        clock: Arc<dyn Clock>,
+        vfs: Arc<dyn Vfs>,
+        exports: Exports,
+    ) -> Arc<Storage> {
+        Arc::new(Storage {
+            engine,
+            settings,
+            clock,
+            vfs,
+            exports: Arc::new(exports),
+            writing_note: Mutex::default(),
+        })
+    }
+
+    /// The file system of the data.
+    pub fn vfs(&self) -> Arc<dyn Vfs> {
+        self.vfs.clone()
+    }
+
+    /// Time since an instant of the monotonic clock.
+    pub fn uptime_since(&self, at: Duration) -> Duration {
+        self.clock.monotonic().saturating_sub(at)
+    }
+
+    /// The monotonic clock.
+    pub fn monotonic(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// The settings at the start.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The eviction policy in force.
+    pub fn eviction(&self) -> Eviction {
+        self.engine.eviction()
+    }
+
+    /// The eviction policy in force, with its scope.
+    pub fn policy(&self) -> Policy {
+        Policy::of(&self.engine)
+    }
+
+    pub(in crate::node) async fn set_policy(&self, policy: Policy) -> Result<()> {
+        let engine = self.engine.clone();
+        // With millions of entries this takes some milliseconds, too long for a thread that serves clients.
+        run_blocking(move || policy.apply(&engine)).await
+    }
+
+    /// The time of the system clock, which all instants in requests and replies use.
+    pub fn now(&self) -> UnixMillis {
+        self.engine.moment().now()
+    }
+
+    /// The system clock itself. [`now`](Self::now) may be a millisecond behind it.
+    pub fn wall_clock(&self) -> UnixMillis {
+        self.clock.wall()
+    }
+
+    /// Counters of the engine.
+    pub fn stats(&self) -> Stats {
+        let (mut stats, moment) = (self.engine.stats(), self.engine.moment());
+        for at in [&mut stats.last_checkpoint_at, &mut stats.scrub.finished_at].into_iter().flatten() {
+            *at = moment.to_system(*at);
+        }
+        stats
+    }
+
+    /// Where the data and the exports are; without a log, only the exports.
+    pub fn data_dir(&self) -> &Path {
+        self.exports.data_dir()
+    }
+}
