@@ -23,6 +23,20 @@ fn a_set_keeps_its_password_without_the_flag_and_a_member_with_the_flag_closes_i
 }
 
 #[test]
+fn a_member_that_was_down_through_two_edits_does_not_restore_the_password_of_the_first() {
+    let mut set = Cluster::plan(&site(Security::Plain), &[3], &["--requirepass=one"]).start();
+    expect_logins(&set, &["default one"], &[""]);
+    set[2].kill();
+    for password in ["two", "three"] {
+        set[0].set_flags(&[&format!("--requirepass={password}")]).restart();
+        expect_logins(&set[..2], &[&format!("default {password}")], &["one"]);
+    }
+    set[2].set_flags(&["--requirepass=two"]).serve();
+    set[2].says("differ from this node's settings");
+    expect_logins(&set, &["default three"], &["one", "two"]);
+}
+
+#[test]
 fn a_member_with_an_unchanged_or_forgotten_file_changes_no_user() {
     let mut set = Cluster::plan(&site(Security::Keys), &[3], &[]);
     set.iter_mut().for_each(|node| write_users(node, &["kept >pw", "gone >pw"]));

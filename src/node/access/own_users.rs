@@ -3,7 +3,7 @@
 //! The merge has three sides: the settings, the settings that this node applied last, and the stored users. Only a difference
 //! between the first two changes the third. An edit may reach this node long after the others, and must not undo what has happened
 //! since. So the merge skips the definition that any node applied last, by its stored digest, and each password that this node has
-//! seen come and go.
+//! seen come and go, or that the stored users list as revoked.
 //!
 //! Everything here is pure. `user_changes` stores the results.
 
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use crate::node::configuration::users::{
-    DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, Users, hex_hash, json_len,
+    DEFAULT_USER, Definitions, User, UserMap, Users, fingerprints, json_len,
 };
 
 /// The most passwords that a node remembers.
@@ -47,6 +47,9 @@ pub(super) struct Record {
     pub applied: UserMap,
     /// The [`fingerprints`] of the other passwords that the stored users have had, the oldest first.
     seen: Vec<String>,
+    /// The fingerprints of the passwords that this node's settings have had, the oldest first. An operator may go back to them.
+    #[serde(default)]
+    own: Vec<String>,
 }
 
 impl Record {
@@ -71,7 +74,7 @@ impl Record {
                 copy_entry(DEFAULT_USER, &defined.users, &mut applied);
             }
         }
-        Record { applied, seen: Vec::new() }
+        Record { applied, ..Record::default() }
     }
 }
 
@@ -108,7 +111,9 @@ impl OwnUsers {
         let switches_off = is_open(stored)
             && default
                 .is_some_and(|user| !user.is_on && stored.applied_switch(DEFAULT_USER, user) != Some(false));
-        let seen = HashSet::<_>::from_iter(&self.record.seen);
+        let own = HashSet::<_>::from_iter(&self.record.own);
+        let revoked = stored.revoked.iter().filter(|password| self.is_shared && !own.contains(password));
+        let seen = HashSet::<_>::from_iter(self.record.seen.iter().chain(revoked));
         for name in &self.pending {
             let is_new = stored.revision == 0
                 || switches_off && (name == DEFAULT_USER || !stored.all.contains_key(name));
@@ -229,7 +234,7 @@ impl OwnUsers {
                 .get(name)
                 .map_or(if is_created { stored.revision + 1 } else { 0 }, |old| old.since);
         }
-        let is_too_long = |users: &Users| json_len(users) > room.min(USERS_LEN_MAX);
+        let is_too_long = |users: &Users| json_len(users) > room.min(users.len_max());
         if is_too_long(wanted) {
             // These digests protect no command's change.
             let Users { all, configured, .. } = wanted;
@@ -292,14 +297,11 @@ impl OwnUsers {
         seen.extend(of(&stored.all));
         seen.retain(|password| known.insert(password.clone()));
         seen.drain(..seen.len().saturating_sub(SEEN_MAX));
+        let (mut known, own) = (HashSet::new(), &mut self.record.own);
+        own.extend(of(&self.record.applied));
+        own.retain(|password| known.insert(password.clone()));
+        own.drain(..own.len().saturating_sub(SEEN_MAX));
     }
-}
-
-/// Identifies each password of a user.
-fn fingerprints(name: &str, user: Option<&User>) -> impl Iterator<Item = String> {
-    user.into_iter()
-        .flat_map(|user| &user.hashes)
-        .map(move |hash| hex_hash(format!("{name} {hash}").as_bytes())[..16].to_owned())
 }
 
 impl Merged {
@@ -329,8 +331,9 @@ impl Merged {
             user.selectors.clone_from(&new.selectors);
         }
         if sets_passwords {
-            // This node has missed the edit of another one, and nothing stored tells which of the two is the later.
-            if users.configured.contains_key(name)
+            // This node has missed the edit of another one. Without the revoked passwords, nothing tells which edit is the later.
+            if users.revoked.is_empty()
+                && users.configured.contains_key(name)
                 && old.is_some_and(|old| users.applied_switch(name, old).is_none())
             {
                 self.warnings.push(format!(

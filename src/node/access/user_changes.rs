@@ -17,7 +17,7 @@ use crate::{
     node::{
         configuration::{
             document::refuse_if_fenced,
-            upgrade::FORMAT_ZONES,
+            upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES},
             users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
         },
         error::{Code, Error, Result},
@@ -143,6 +143,8 @@ impl Access {
                 Some(way) => way.forward(next.clone(), caller.clone()).await?,
                 None => self.store_users(next.clone(), caller.as_ref()).await?,
             };
+            // The node that stores users adds the revoked passwords.
+            next.revoked.clone_from(&current.revoked);
             if current == next {
                 merged.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
                 // The node that stores users logs what it has stored.
@@ -170,7 +172,7 @@ impl Access {
     }
 
     /// On the primary of the first set: stores these users if theirs is the next revision. Returns the committed ones.
-    pub async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
+    pub async fn store_users(&self, mut next: Users, by: Option<&Caller>) -> Result<Users> {
         // A deposed primary must not confirm that there is nothing to revoke.
         self.log.wait_for_lease().await;
         if self.log.role() != Role::Primary {
@@ -196,9 +198,14 @@ impl Access {
                 // The other sets copy the users together with the map.
                 placement.map.epoch += 1;
             }
+            next.revoked.clone_from(&document.users.revoked);
+            let grants_more = self.grants_more(&document.users, &next);
+            if self.config.format_version() >= FORMAT_OPERATIONS {
+                next.note_revoked(&document.users);
+            }
             let before = std::mem::replace(&mut document.users, next.clone());
-            if self.grants_more(&before, &next) {
-                if json_len(&next) > USERS_LEN_MAX {
+            if grants_more {
+                if json_len(&next) > next.len_max() {
                     return Err(too_long(json_len(&next)));
                 }
                 document.check_room()?;

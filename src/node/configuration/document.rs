@@ -160,7 +160,7 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.joins.is_empty() {
+        if !self.joins.is_empty() || !self.users.revoked.is_empty() {
             FORMAT_OPERATIONS
         } else if !self.zones.is_empty()
             || !self.scaling.is_empty()
@@ -335,6 +335,10 @@ impl ConfigStore {
         let before = self.storage.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
+        if self.format_version() < FORMAT_OPERATIONS {
+            // The first set of a cluster may have that format before this one.
+            document.users.revoked.clear();
+        }
         document.format = document.format_needed().into();
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.storage.engine.config_lsn(), Level::Disk);
@@ -379,6 +383,16 @@ mod tests {
         let stored = concat!(
             r#"{"format":4,"is_protected":false,"keys":[],"#,
             r#""joins":{"9":{"http":"http://cache5:8080","replaces":[7],"only_if_gone":true}}}"#,
+        );
+        let document = Document::parse(stored.as_bytes()).unwrap();
+        assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
+    }
+
+    #[test]
+    fn revoked_passwords_keep_their_bytes_and_need_format_4() {
+        let stored = concat!(
+            r#"{"format":4,"is_protected":false,"keys":[],"#,
+            r#""users":{"revision":2,"all":{},"configured":{},"revoked":["0123456789abcdef"]}}"#,
         );
         let document = Document::parse(stored.as_bytes()).unwrap();
         assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));

@@ -13,6 +13,8 @@ pub(crate) const ALL_RULES: &str = "~* &* +@all";
 pub(crate) const USERS_LEN_MAX: usize = 94 << 10;
 /// Narrower rules may be this much longer than those that they replace.
 const NARROWED_GROWTH_MAX: usize = 1 << 10;
+/// The most revoked passwords that are stored. They fit into the room that the configuration keeps for revocations.
+const REVOKED_MAX: usize = 128;
 /// The length of each half of a [`User::digest`].
 const HALF_LEN: usize = 32;
 
@@ -109,6 +111,13 @@ pub(crate) fn hex_hash(bytes: &[u8]) -> String {
     hash.as_chunks().0.iter().map(|half| format!("{:032x}", u128::from_be_bytes(*half))).collect()
 }
 
+/// Identifies each password of a user.
+pub(crate) fn fingerprints(name: &str, user: Option<&User>) -> impl Iterator<Item = String> {
+    user.into_iter()
+        .flat_map(|user| &user.hashes)
+        .map(move |hash| hex_hash(format!("{name} {hash}").as_bytes())[..16].to_owned())
+}
+
 /// The bytes that a value takes in the configuration.
 pub(crate) fn json_len(value: &impl Serialize) -> usize {
     serde_json::to_vec(value).expect("texts and numbers are valid JSON").len()
@@ -137,11 +146,32 @@ pub(crate) struct Users {
     pub all: UserMap,
     /// A digest of the definition that was last taken from any node's settings. No node applies that definition again.
     pub configured: BTreeMap<String, String>,
+    /// The [`fingerprints`] of the last removed passwords, the oldest first, for nodes that were down meanwhile. Only in format version 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked: Vec<String>,
 }
 
 impl Users {
     pub fn is_empty(&self) -> bool {
         *self == Users::default()
+    }
+
+    /// The length to which grants may fill these users. The revoked passwords take none of that room.
+    pub fn len_max(&self) -> usize {
+        let revoked =
+            if self.revoked.is_empty() { 0 } else { r#","revoked":"#.len() + json_len(&self.revoked) };
+        USERS_LEN_MAX + revoked
+    }
+
+    /// Continues the revoked passwords of `before` with those that these users no longer have.
+    pub fn note_revoked(&mut self, before: &Users) {
+        let of = |users: &Users| {
+            Vec::from_iter(users.all.iter().flat_map(|(name, user)| fingerprints(name, Some(user))))
+        };
+        let current = HashSet::<_>::from_iter(of(self));
+        self.revoked = [before.revoked.clone(), of(before)].concat();
+        self.revoked.retain(|password| !current.contains(password));
+        self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_MAX));
     }
 
     /// Whether `default` has a password, has rules, or is off.

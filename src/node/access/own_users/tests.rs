@@ -20,10 +20,11 @@ fn users(text: &str) -> UserMap {
     text.split(", ").filter(|line| !line.is_empty()).map(user).collect()
 }
 
-/// Runs steps like `A file: USERS` and `A flag: USERS` (a startup of node A), `set: USERS`, `delete: NAME` and `is: USERS`.
+/// Runs steps like `A file: USERS` and `A flag: USERS` (a startup of node A), `set: USERS`, `delete: NAME`, `stop: NODE` and `is: USERS`.
 #[track_caller]
 fn run(is_shared: bool, history: &str) {
     let (mut stored, mut nodes) = (Users::default(), BTreeMap::<_, OwnUsers>::new());
+    let mut stopped = BTreeSet::new();
     for step in history.split("; ") {
         let (verb, text) = step.split_once(':').unwrap();
         let (given, mut next) = (users(text.trim()), stored.clone());
@@ -35,6 +36,7 @@ fn run(is_shared: bool, history: &str) {
                     fits: true,
                     ..Definitions::default()
                 };
+                stopped.remove(node);
                 let record = nodes
                     .remove(node)
                     .map_or_else(|| Record::adopted(&defined, &stored, false), |own| own.record);
@@ -43,6 +45,7 @@ fn run(is_shared: bool, history: &str) {
                 nodes.insert(node, own.fit(&stored, &next.clone(), &mut next, usize::MAX));
             }
             None if verb == "set" => given.into_iter().for_each(|(name, user)| next.put(&name, user)),
+            None if verb == "stop" => drop(stopped.insert(text.trim())),
             None if verb == "delete" => drop(next.all.remove(text.trim())),
             None => {
                 let found =
@@ -51,8 +54,10 @@ fn run(is_shared: bool, history: &str) {
             }
         }
         next.revision += u64::from(next != stored);
+        next.note_revoked(&stored);
         stored = next;
-        nodes.values_mut().filter(|_| is_shared).for_each(|own| own.observe(&stored));
+        let running = nodes.iter_mut().filter(|(node, _)| is_shared && !stopped.contains(**node));
+        running.for_each(|(_, own)| own.observe(&stored));
     }
 }
 
@@ -100,7 +105,22 @@ fn an_edit_that_reaches_several_nodes_is_applied_once() {
 }
 
 #[test]
-fn a_node_that_has_missed_two_edits_warns_if_it_starts_with_the_first() {
+fn a_node_that_was_down_restores_no_revoked_password() {
+    for history in [
+        "A file: u two; A file: u three; B file: u two; is: u three",
+        "A file: u two; A file: u three; B file: u one; B file: u two; is: u three",
+        "A file: u two; set: u three; A file: u four; B file: u three; is: u four",
+        "A file: u one, v one; A file: u one; B file: u one, v one; is: u one",
+        "A file: u two; A file: u three; C file: u one; C file: u two; is: u three",
+        "A file: u two; A file: u three; B file: u four; is: u four",
+        "A file:; A file: u one; is: u one",
+    ] {
+        run(true, &format!("A file: u one; B file: u one; stop: B; {history}"));
+    }
+}
+
+#[test]
+fn before_format_4_a_node_that_has_missed_two_edits_warns_if_it_starts_with_the_first() {
     let start = |applied, given, stored: &Users| {
         let defined =
             Definitions { users: users(given), has_list: true, fits: true, ..Definitions::default() };
