@@ -1,4 +1,4 @@
-//! Runs jobs that block away from the threads that serve clients.
+//! Runs blocking jobs off the threads that serve clients.
 
 use super::error::{Code, Error, Result};
 

@@ -22,7 +22,7 @@ impl Node {
         self.storage.uptime_since(at)
     }
 
-    /// The settings at the start.
+    /// The settings at startup.
     pub fn settings(&self) -> &Settings {
         self.storage.settings()
     }
@@ -63,7 +63,7 @@ impl Node {
         self.log.set_names(names)
     }
 
-    /// Whether it takes writes or follows another node.
+    /// Whether this node takes writes or follows another node.
     pub fn role(&self) -> Role {
         self.log.role()
     }
@@ -185,7 +185,7 @@ impl Node {
         self.topology.placement()
     }
 
-    /// Serves no key until the set is in a cluster. To be called before clients are served.
+    /// Serves no key until the set is in a cluster. Call this before clients are served.
     pub fn await_cluster(&self) {
         self.topology.await_cluster()
     }
@@ -208,7 +208,7 @@ impl Node {
         self.topology.wait_for_owner(slot).await
     }
 
-    /// The node of another set to ask: its primary, if that could be reached the last time.
+    /// Chooses the node of another set to ask: its primary, if that was reachable the last time.
     pub fn way_to(&self, nodes: &[Advertised]) -> Option<Advertised> {
         self.topology.way_to(nodes)
     }

@@ -150,7 +150,7 @@ impl Error {
     /// An error of our own.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let mut detail = detail.into();
-        // The errors of parsers quote their input, of any length. Its place is at their end.
+        // The errors of parsers quote their input, of any length. The position comes at the end of the message.
         if detail.len() > DETAIL_LEN_MAX {
             let (head, tail) =
                 (detail.floor_char_boundary(400), detail.ceil_char_boundary(detail.len() - 400));
@@ -270,7 +270,7 @@ mod tests {
 
     /// Regression: reads were answered with status 500 while a replica set changed its primary.
     #[test]
-    fn a_read_of_a_write_that_may_be_lost_is_to_be_repeated() {
+    fn a_read_of_an_unconfirmed_write_gets_a_retryable_error() {
         let [read, write] =
             [Error::from_engine, Error::from_commit].map(|of| of(emberkeep_storage::unconfirmed()));
         assert_eq!((read.code(), write.code()), (Code::Behind, Code::OutcomeUnknown));

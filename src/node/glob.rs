@@ -118,7 +118,7 @@ mod tests {
 
     /// A recursive match takes exponential time.
     #[test]
-    fn many_stars_are_no_trouble() {
+    fn many_stars_do_not_take_exponential_time() {
         let pattern = [b"a*".repeat(500), b"b".to_vec()].concat();
         assert!(!matches(&pattern, &vec![b'a'; 4096]));
     }
@@ -139,7 +139,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_comes_nothing_panics(
+        fn arbitrary_patterns_do_not_panic(
             pattern in proptest::collection::vec(prop_oneof![Just(b'*'), Just(b'['), Just(b']'), Just(b'\\'), Just(b'-'), any::<u8>()], 0..30),
             text in proptest::collection::vec(any::<u8>(), 0..30),
         ) {

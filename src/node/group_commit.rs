@@ -66,9 +66,9 @@ impl Drop for Connected {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// In the order in which they have joined.
+    /// The waiters, oldest first.
     waiters: VecDeque<Waiter>,
-    /// For this many of the oldest, a commit is requested.
+    /// The number of oldest waiters whose commit is already requested.
     requested: usize,
     /// A commit became due while connections were still joining.
     is_busy: bool,
@@ -93,7 +93,7 @@ impl Waiting {
 }
 
 impl GroupCommit {
-    /// For a thread that must answer while the disk hangs: it leaves all commits to the committer.
+    /// Leaves all commits to the committer, for a thread that must answer while the disk hangs.
     pub fn never_inline() -> GroupCommit {
         GroupCommit { leaves_all: true, ..GroupCommit::default() }
     }
@@ -144,7 +144,7 @@ impl GroupCommit {
         node.wait_for(barrier).await
     }
 
-    /// The commit loop for those futures. It never waits for the disk itself: a disk that hangs must not delay `/health`.
+    /// The commit loop for `wait_on_this_thread`. Never syncs inline, because a disk that hangs must not delay `/health`.
     pub(crate) async fn run_on_this_thread(node: &Node) {
         OF_THREAD.with(Rc::clone).run(node).await;
     }
@@ -160,8 +160,8 @@ impl GroupCommit {
         }
     }
 
-    /// Commits for the connections that have joined, or requests that. They gather further while an earlier commit is running,
-    /// unless the thread is busy.
+    /// Commits for the connections that have joined, or requests the commit. More connections gather while an earlier commit is
+    /// running, unless the thread is busy.
     fn commit(&self, node: &Node) {
         let mut waiting = self.waiting.borrow_mut();
         let is_busy = std::mem::take(&mut waiting.is_busy);
@@ -190,7 +190,7 @@ impl GroupCommit {
     }
 
     /// Lets the answered connections join those that wait, with their next writes. Otherwise two halves of the
-    /// clients would take turns for ever, and pay for two commits. Only near clients are back in time.
+    /// clients would take turns for ever, and pay for two commits. Only nearby clients return in time.
     async fn gather(&self) {
         let mut joined = 0;
         for _ in 0..GATHER_TURNS_MAX {
@@ -283,7 +283,7 @@ mod tests {
                         answered.update(|n| n + 1);
                     });
                 }
-                // More than joining, committing and waking take.
+                // More turns than joining, committing and waking take.
                 for _ in 0..20 {
                     yield_now().await;
                 }
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn where_all_write_one_sync_of_the_thread_itself_answers_all() {
+    fn one_inline_sync_answers_all_connections_if_all_write() {
         let thread = Thread::new(3);
         let syncs = thread.node.stats().syncs;
         let waiting = ["a", "b", "c"].map(|key| thread.write(key));
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answered_connections_join_those_that_wait_but_nobody_waits_for_them_alone() {
+    async fn a_commit_gathers_answered_connections_only_while_another_one_waits() {
         let thread = Thread::new(3);
         let (group_commit, node) = (&thread.group_commit, &thread.node);
         let join = |key| group_commit.add(node, thread.write(key), Waker::noop());
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_connection_that_has_read_of_late_the_log_is_left_to_its_own_thread() {
+    fn a_recent_read_on_another_connection_leaves_the_sync_to_the_committer() {
         let thread = Thread::new(2);
         thread.read();
         let waiting = thread.write("a");

@@ -31,13 +31,13 @@ use crate::{
 
 /// The namespace of the positions. The one before it has the copies of `--redeliver`.
 const HIDDEN: u16 = DATABASES + 1;
-/// Before the name of a shard, it names the field with the time of its last batch.
+/// The prefix that turns the name of a shard into the field with the time of its last batch.
 const STORED_AT: &str = "@";
 /// A source sends a ping every 10 seconds, which moves its position.
 const SILENCE_MAX_MS: u64 = 15_000;
-/// Begins the refusal of a batch whose position is not the stored one, or whose import has ended.
+/// The start of the error for a batch whose position is not the stored one, or whose import has ended.
 pub(crate) const STALE: &str = "the import has ended, or is at another position";
-/// The note that makes import mode a stop. Its text is the state in which the last import had ended.
+/// The note that makes import mode a stop. The note's text is the state in which the last import had ended.
 const STOPPED: &str = "stopped";
 /// The note that names the one attempt of a cut-over that may complete the import.
 pub(crate) const ATTEMPT: &str = "cut-over";
@@ -51,17 +51,17 @@ impl Import {
     }
 }
 
-/// What a node tells the import tool.
+/// The status that a node reports to the import tool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ImportStatus {
     /// The Redis ports of all nodes of its set and its cluster.
     pub nodes: Vec<(String, u16)>,
-    /// Only a primary reports the rest.
+    /// Only a primary reports the remaining fields.
     pub is_primary: bool,
     pub set: u16,
     pub slots: Slots,
     pub import: Option<Import>,
-    /// By the shard of the source.
+    /// The position of each shard of the source.
     pub positions: BTreeMap<String, String>,
 }
 
@@ -165,13 +165,13 @@ impl ImportMode {
         self.log.wait_for(barrier).await
     }
 
-    /// May be repeated with the same `end`.
+    /// Ends the import. May be repeated with the same `end`.
     pub async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
         self.end_import_by(id, end, None).await
     }
 
-    /// With an `attempt`, only while the note [`ATTEMPT`] names it. So a tool that has removed the note knows that the source may take
-    /// writes again, even if a request of that attempt is still under way.
+    /// Ends the import. With an `attempt`, it does so only while the note [`ATTEMPT`] names it. So a tool that has removed the note
+    /// knows that the source may take writes again, even if a request of that attempt is still under way.
     pub async fn end_import_by(&self, id: &str, end: ImportState, attempt: Option<&str>) -> Result<()> {
         let barrier = self.change_import(|document| {
             let import = document
@@ -229,7 +229,7 @@ impl ImportMode {
         self.log.wait_for(barrier).await
     }
 
-    /// An empty text removes the note. `expected`: only if the note has this text, or the new one already.
+    /// Stores a note, or removes it if `text` is empty. With `expected`, the note must have that text, or the new one already.
     pub async fn note_import(&self, id: &str, name: &str, text: &str, expected: Option<&str>) -> Result<()> {
         let barrier = self.change_import(|document| {
             let notes = &mut document

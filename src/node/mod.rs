@@ -128,7 +128,7 @@ pub const READY_WAIT: Duration = Duration::from_secs(5);
 
 /// The engine, with the state that all protocols share.
 pub struct Node {
-    /// The engine of `storage`, without the detour on the path of each request.
+    /// The engine of `storage`, kept here to save an indirection on each request.
     engine: Engine,
     storage: Arc<Storage>,
     log: Arc<ReplicatedLog>,
@@ -201,7 +201,7 @@ impl Node {
         &self.engine
     }
 
-    /// The result of the recovery at the start.
+    /// The result of the recovery at startup.
     pub fn recovery(&self) -> &RecoveryReport {
         self.engine.recovery()
     }
@@ -219,7 +219,7 @@ impl Node {
         self.storage.set_policy(Policy { eviction, scope: Scope::Standard }).await
     }
 
-    /// Time since it was opened.
+    /// Time since the node was opened.
     pub fn uptime(&self) -> Duration {
         self.storage.clock.monotonic().saturating_sub(self.started)
     }
@@ -248,12 +248,12 @@ impl Node {
         self.engine.observe(observer);
     }
 
-    /// Moves values together, so that pages of the heap become free. Blocks for seconds.
+    /// Compacts the values, so that pages of the heap become free. Blocks for seconds.
     pub(crate) fn defragment(&self, pause: impl FnMut()) {
         self.engine.defragment(pause);
     }
 
-    /// What a restart would cost now.
+    /// The current cost of a restart.
     pub fn restart(&self) -> Restart {
         let restart = self.engine.restart();
         match self.storage.is_member_without_disk() {

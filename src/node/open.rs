@@ -26,11 +26,11 @@ use super::{
 /// How a data directory is opened.
 #[derive(Clone, Debug)]
 pub enum Opening {
-    /// It takes writes.
+    /// The node takes writes.
     Primary,
-    /// It follows this node. A new directory becomes a copy of the data set.
+    /// The node follows this primary. A new directory becomes a copy of the data set.
     Replica(Address, Option<DataSet>),
-    /// It is in a replica set, whose members decide who takes writes. A new directory becomes a copy of the data set.
+    /// The node is in a replica set, whose members decide who takes writes. A new directory becomes a copy of the data set.
     Member(Option<DataSet>),
 }
 
@@ -147,7 +147,7 @@ pub(super) fn open_storage(
     };
     let engine = engine.map_err(Error::from_engine)?;
     if engine.role() == Role::Replica {
-        // It has evicted nothing so far.
+        // The engine has evicted nothing so far.
         engine.set_scope(scope);
         engine.rewind_time(document::clock_lag_of(&engine.config().bytes));
     }

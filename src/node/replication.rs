@@ -112,7 +112,7 @@ pub struct ReplicaSet {
     pub voters: usize,
     /// The members by their ids.
     pub members: BTreeMap<u64, Advertised>,
-    /// The other members, as the primary sees them. Elsewhere empty.
+    /// The other members, as the primary sees them. Empty on other nodes.
     pub replicas: Vec<Replica>,
     /// The id of this node.
     pub own: u64,
@@ -189,7 +189,7 @@ impl Replication {
         self.received.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A number that changes whenever that happens.
+    /// A number that changes whenever something arrives from the node that this one follows.
     pub(crate) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
@@ -281,7 +281,7 @@ impl ReplicatedLog {
         self.replication.name.get_or_init(|| name.to_owned());
     }
 
-    /// Whether it takes writes or follows another node.
+    /// Whether this node takes writes or follows another node.
     pub fn role(&self) -> Role {
         if self.replication.leader_lease.is_over() { Role::Replica } else { self.storage.engine.role() }
     }

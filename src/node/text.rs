@@ -51,7 +51,7 @@ pub(crate) fn either(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<Cow<'_, str>
     }
 }
 
-/// The reverse. `None` unless exactly one is there, and valid.
+/// The inverse of `either`. `None` unless exactly one field is present and valid.
 pub(crate) fn bytes_of<'a>(
     plain: Option<Cow<'a, str>>,
     encoded: Option<Cow<'a, str>>,

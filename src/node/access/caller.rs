@@ -20,7 +20,7 @@ enum Credential {
     None,
     /// The id of an API key.
     Key(String),
-    /// With a digest of the rules that have permitted the request.
+    /// A user's login, with a digest of the rules that permitted the request.
     User(Claim, String),
 }
 
@@ -42,7 +42,7 @@ impl Access {
         self.check_as(caller, self.keys().users.get(&caller.name).map(|user| &**user))
     }
 
-    /// Checks the caller against other users than this node has.
+    /// Checks the caller against `users` instead of the users of this node.
     pub(super) fn check_user(&self, caller: &Caller, users: &Users) -> Result<()> {
         let default = (caller.name == DEFAULT_USER).then(|| users.default_user());
         self.check_as(caller, default.as_ref().or_else(|| users.all.get(&caller.name)))

@@ -3,7 +3,7 @@
 //! A connection outlives its password. But a node that lags accepts a password that is already replaced, and that login must not
 //! last. The node cannot tell the two apart by itself: even a fresh heartbeat may have waited in a buffer. So after a login it asks
 //! the primary that stores the users for their revision. The login is confirmed once its password was valid at that revision or a
-//! later one. Logins share a question, and none waits for the answer.
+//! later one. Logins share one request, and none waits for the answer.
 
 use std::{
     sync::{Arc, OnceLock, Weak},
@@ -15,7 +15,7 @@ use tokio::{sync::Notify, time::sleep};
 use super::{Access, Pass};
 use crate::sync::Mutex;
 
-/// The shortest time between two questions, and the pause after a failure.
+/// The shortest time between two revision requests, and the pause after a failure.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The removal of a password waits this long, so that the logins just before it are confirmed and stay.
@@ -26,7 +26,7 @@ pub(super) type Answer = Arc<OnceLock<u64>>;
 
 #[derive(Default)]
 pub(super) struct Questions {
-    /// The question that has not been asked yet.
+    /// The pending revision request, which has not been sent yet.
     next: Mutex<Answer>,
     is_due: Notify,
 }
@@ -42,7 +42,7 @@ impl Access {
         })
     }
 
-    /// Asks the questions of logins, and repeats them while their connections last. Never returns.
+    /// Sends the revision requests of logins, and retries them while their connections last. Never returns.
     pub async fn confirm_logins(self: Arc<Self>) {
         let (questions, mut open) = (&self.questions, Vec::<Weak<OnceLock<u64>>>::new());
         loop {

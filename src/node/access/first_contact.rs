@@ -18,7 +18,7 @@ use super::Access;
 use crate::placement::FIRST;
 
 const HOLD_MAX: Duration = Duration::from_secs(2);
-/// The intervals at which a held request, and the node itself, look for the contact.
+/// The polling intervals at which a held request, and the node itself, check for the first contact.
 const HELD_POLL: Duration = Duration::from_millis(10);
 const OWN_POLL: Duration = Duration::from_millis(250);
 
@@ -26,7 +26,7 @@ const OWN_POLL: Duration = Duration::from_millis(250);
 pub(super) struct FirstContact {
     is_due: AtomicBool,
     has_asked_first_set: AtomicBool,
-    /// The ends of the waits in each role.
+    /// The deadline of the wait, for each role.
     replica_until: OnceLock<Duration>,
     primary_until: OnceLock<Duration>,
 }

@@ -35,7 +35,7 @@ pub(super) const BEGIN: &str = "ek_";
 pub struct NewKey {
     /// The unique name of the key: 1 to 64 letters, digits, `.`, `_` and `-`.
     pub name: String,
-    /// What it allows.
+    /// The rights of the key.
     pub right: Right,
     /// As [`Grant::prefix`].
     pub prefix: Vec<u8>,
@@ -48,9 +48,9 @@ pub struct NewKey {
 pub struct KeyInfo {
     /// The `ID` in the key.
     pub id: String,
-    /// What it allows.
+    /// The rights of the key.
     pub grant: Grant,
-    /// When it was created, in milliseconds since 1970.
+    /// When the key was created, in milliseconds since 1970.
     pub created_ms: u64,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Login {
 struct Proof {
     /// The hash of the client's password.
     hash: Option<String>,
-    /// The last revision of the users that has accepted it.
+    /// The last revision of the users that has accepted the password.
     accepted_at: AtomicU64,
     /// The revision that confirms the login. `None`: it needs no confirmation.
     answer: Option<Answer>,
@@ -60,7 +60,7 @@ impl Login {
 }
 
 impl Access {
-    /// A user as it is in effect beside the API keys.
+    /// Returns the effective user, taking the API keys into account.
     pub fn user_in(&self, users: &Users, name: &str) -> Option<User> {
         let user = if name == DEFAULT_USER { users.default_user() } else { users.all.get(name)?.clone() };
         Some(User { is_on: self.is_on(name, &user), ..user })
@@ -103,7 +103,7 @@ impl Access {
         if self.requires_password() { None } else { self.user_pass(DEFAULT_USER, None, from) }
     }
 
-    /// The pass of a user that accepts this password. Its grant has no right, because passwords open only the Redis port.
+    /// The pass of a user that accepts this password. The grant is empty, because passwords open only the Redis port.
     fn user_pass(&self, name: &str, hash: Option<String>, from: IpAddr) -> Option<Pass> {
         let (answer, table) = (self.ask_for_revision(), self.keys());
         let user = table.users.get(name).filter(|user| self.accepts(name, user, hash.as_ref()))?.clone();
@@ -124,7 +124,7 @@ impl Access {
         let refused =
             || Error::new(Code::Unauthenticated, "invalid username-password pair or user is disabled.");
         let is_meant = |key: &str| name == DEFAULT_USER || name == key;
-        // Before the table, because the users may arrive meanwhile.
+        // Read before the table, because the users may arrive meanwhile.
         let (may_lack_users, awaits_users) = (self.may_lack_keys(), self.awaits_users());
         let or_retry = |error| if may_lack_users { not_yet_known("password") } else { error };
         let table = self.keys();
@@ -163,7 +163,7 @@ impl Access {
     pub(super) fn keeps_login(&self, name: &str, user: &User, claim: &Claim) -> bool {
         let is_same_user = claim.since == user.since;
         match self.accepts(name, user, claim.hash.as_ref()) {
-            // A user of the settings gets its number when it is stored.
+            // A user of the settings gets its `since` revision when it is stored.
             true => is_same_user || claim.since == 0,
             false => is_same_user && claim.is_confirmed && (claim.has_logged_in || !self.has_closing_key()),
         }

@@ -103,21 +103,21 @@ impl Right {
 pub struct Grant {
     /// The name of the key.
     pub name: String,
-    /// What it may do.
+    /// The role of the key.
     pub right: Right,
-    /// Restricts it to keys of the cache with this prefix. Empty: no restriction.
+    /// Restricts the grant to cache keys with this prefix. Empty: no restriction.
     pub prefix: Vec<u8>,
-    /// Restricts it to these databases. Empty: no restriction.
+    /// Restricts the grant to these databases. Empty: no restriction.
     pub databases: Vec<u16>,
 }
 
 impl Grant {
-    /// Whether it is restricted to a part of the data.
+    /// Whether the grant is restricted to a part of the data.
     pub fn is_limited(&self) -> bool {
         !self.prefix.is_empty() || !self.databases.is_empty()
     }
 
-    /// Checks that it includes a right.
+    /// Checks that the grant includes a right.
     ///
     /// # Errors
     /// `PermissionDenied`, with the role that is needed.
@@ -133,7 +133,7 @@ impl Grant {
         )))
     }
 
-    /// Checks that it covers this key of the cache.
+    /// Checks that the grant covers this key of the cache.
     ///
     /// # Errors
     /// `PermissionDenied`, with the part of the data that it covers.
@@ -142,7 +142,7 @@ impl Grant {
         self.check_name(key.bytes)
     }
 
-    /// Checks that it covers this name of a key or a channel.
+    /// Checks that the grant covers this name of a key or a channel.
     ///
     /// # Errors
     /// As [`check_key`](Self::check_key).
@@ -154,7 +154,7 @@ impl Grant {
         Err(denied(format!("the key of {} is only for names that begin with {prefix}", self.name)))
     }
 
-    /// Checks that it covers this database.
+    /// Checks that the grant covers this database.
     ///
     /// # Errors
     /// As [`check_key`](Self::check_key).
@@ -177,9 +177,9 @@ pub struct Pass {
     grant: Arc<Grant>,
     /// The id of the key; `None` if the client needed none.
     id: Option<Arc<str>>,
-    /// The keys and users that it was checked against.
+    /// The version of the keys and users that the pass was checked against.
     at: AccessVersion,
-    /// It belongs to an admin, so it permits everything.
+    /// The pass belongs to an admin, so it permits everything.
     is_unlimited: bool,
     /// `None` for an API key, and outside the Redis port.
     login: Option<Login>,
@@ -208,7 +208,7 @@ pub(crate) struct Access {
     pub(super) log: Arc<ReplicatedLog>,
     pub(super) config: Arc<ConfigStore>,
     pub(super) topology: Arc<Topology>,
-    /// The operator's decisions at the start.
+    /// The operator's startup settings.
     rules: OnceLock<Rules>,
     /// The keys of the data set, as parsed at the last lookup.
     table: Mutex<Arc<Table>>,
@@ -247,7 +247,7 @@ struct Rules {
 }
 
 impl Rules {
-    /// Whether a key closes all ports. `needs_keys`: the data asks for that.
+    /// Whether a key closes all ports. `needs_keys`: the data set requires keys.
     fn closes(&self, needs_keys: bool) -> bool {
         !self.is_open && (self.operator.is_some() || needs_keys)
     }
@@ -359,7 +359,7 @@ impl Access {
 
     /// Authenticates a client that sends this key, or none.
     pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
-        // First, so that a change in between is noticed at the next request.
+        // Read first, so that a change in between is noticed at the next request.
         let at = self.access_version();
         if !self.requires_key() && !self.is_stranger(from) {
             return Ok(Pass::new(self.everybody.clone(), None, at));
@@ -375,7 +375,7 @@ impl Access {
             if let Some(pass) = table.find(secret) {
                 return Ok(pass);
             }
-            // Before a second look: the keys may have arrived meanwhile.
+            // Read before the second lookup: the keys may have arrived meanwhile.
             let may_lack_keys = self.may_lack_keys();
             return self
                 .keys()
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn without_any_key_everybody_may_do_everything_and_with_one_nobody_may_without() {
+    fn access_is_open_until_a_key_exists_and_then_needs_one() {
         let access = Access::simulated();
         let before = access.pass(None, HERE).unwrap();
         before.grant().check(Right::Admin).unwrap();
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_allows_what_it_says_until_it_is_revoked() {
+    fn a_key_grants_its_rights_until_it_is_revoked() {
         let access = Access::simulated();
         access.protect(Some(OPERATOR_KEY), false);
         access.pass(Some(OPERATOR_KEY.as_bytes()), HERE).unwrap().grant().check(Right::Admin).unwrap();
@@ -600,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_this_release_cannot_read_let_nobody_in_but_the_operator() {
+    fn unreadable_keys_admit_only_the_operator() {
         let access = Access::simulated();
         access.protect(Some(OPERATOR_KEY), false);
         let secret = add(&access, new_key("shop", Right::Reader));

@@ -20,7 +20,7 @@ use crate::node::configuration::users::{
 
 /// The most passwords that a node remembers.
 const SEEN_MAX: usize = 10_000;
-/// Release 0.2.0 stored no longer users.
+/// The maximum length of the users that release 0.2.0 stored.
 const RELEASED_LEN_MAX: usize = 96 << 10;
 
 const OPENED: &str = "the settings no longer protect the user default: unless there are API keys, clients need no password now";
@@ -29,12 +29,12 @@ const KEPT: &str = "the settings of this node no longer protect the user default
 const CLOSED: &str =
     "the user default needed no password, so this node has installed the one in its settings";
 
-/// The settings of a node, and how far the stored users have taken them.
+/// The settings of a node, and how much of them is merged into the stored users.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct OwnUsers {
     pub defined: Definitions,
     pub record: Record,
-    /// The names whose merge is not stored yet. Until then it is in effect on this node only.
+    /// The names whose merge is not stored yet. Until then the merge is in effect on this node only.
     pub pending: BTreeSet<String>,
     /// The users belong to a set, a cluster or a primary, so this node's settings never open them.
     pub is_shared: bool,
@@ -43,7 +43,7 @@ pub(super) struct OwnUsers {
 /// The state of the merge that a node keeps across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The definitions that it applied last.
+    /// The definitions that the node applied last.
     pub applied: UserMap,
     /// The [`fingerprints`] of the other passwords that the stored users have had, the oldest first.
     seen: Vec<String>,
@@ -53,7 +53,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// The record of a node that has none. Its settings count as applied, unless they were too long to be stored.
+    /// Builds the record for a node that has none. Its settings count as applied, unless they were too long to be stored.
     /// `was_released`: release 0.2.0 has run here with settings for users.
     pub fn adopted(defined: &Definitions, stored: &Users, was_released: bool) -> Record {
         let is_installed = |name: &String| stored.configured.contains_key(name);
@@ -62,7 +62,7 @@ impl Record {
             together.put(name, user.clone());
             together.configured.insert(name.clone(), user.digest());
         }
-        // That release kept such settings in effect without storing them. Only a later one stores users without their digests.
+        // Release 0.2.0 kept such settings in effect without storing them. Only a later one stores users without their digests.
         let was_local = was_released
             && json_len(&together) > RELEASED_LEN_MAX
             && defined.users.keys().all(|name| is_installed(name) || !stored.all.contains_key(name));
@@ -194,7 +194,7 @@ impl OwnUsers {
         merged.users.put(DEFAULT_USER, user);
     }
 
-    /// Applies that the settings no longer define a user other than `default`.
+    /// Handles a user other than `default` that the settings no longer define.
     fn remove(&self, Merged { users, warnings }: &mut Merged, name: &str, old: &User) {
         let is_installed = users.configured.contains_key(name);
         let Some(user) = users.all.get_mut(name) else {
@@ -305,7 +305,7 @@ impl OwnUsers {
 }
 
 impl Merged {
-    /// Applies a new or edited definition. Its rules, its passwords and its switch count separately.
+    /// Applies a new or edited definition. Rules, passwords and the on/off switch are merged separately.
     fn edit(&mut self, name: &str, old: Option<&User>, new: &User) {
         let users = &mut self.users;
         let applied_switch = users.applied_switch(name, new);
@@ -331,7 +331,7 @@ impl Merged {
             user.selectors.clone_from(&new.selectors);
         }
         if sets_passwords {
-            // This node has missed the edit of another one. Without the revoked passwords, nothing tells which edit is the later.
+            // This node has missed the edit of another one. Without the revoked passwords, the order of the two edits is unknown.
             if users.revoked.is_empty()
                 && users.configured.contains_key(name)
                 && old.is_some_and(|old| users.applied_switch(name, old).is_none())

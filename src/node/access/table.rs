@@ -23,7 +23,7 @@ pub(super) struct Table {
     pub needs_keys: bool,
     pub stored: Users,
     pub own: Arc<OwnUsers>,
-    /// The merge of the two. It always has `default`.
+    /// The stored users merged with those of this node's settings. Always includes `default`.
     pub users: Arc<BTreeMap<String, Arc<User>>>,
     /// The merge differs from the stored users.
     pub has_local_users: bool,

@@ -14,7 +14,7 @@ use crate::sync::Mutex;
 
 /// Maximum number of clients with a counter of their own.
 const PARTIES_MAX: usize = 100_000;
-/// The others share so many, by their hash. That can only limit them earlier.
+/// The number of counters that further clients share, by hash. Sharing can only limit a client earlier.
 const SHARED: usize = 1 << 17;
 /// The shortest time between two searches for counters that are no longer needed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub(super) struct Throttle<W> {
 /// The time up to which the events of each client are paid for.
 struct Counters<W> {
     own: HashMap<W, Duration>,
-    /// Empty until they are needed.
+    /// The shared counters. Empty until they are needed.
     shared: Vec<Duration>,
     sweep_at: Duration,
 }
@@ -59,7 +59,7 @@ impl<W: Hash + Eq> Counters<W> {
 }
 
 impl<W: Hash + Eq> Throttle<W> {
-    /// `burst` events at once, and `per_sec` in the long run; both at least 1.
+    /// Allows `burst` events at once, and `per_sec` in the long run. Both are at least 1.
     pub(super) fn new(per_sec: u32, burst: u32) -> Throttle<W> {
         let counters = Counters { own: HashMap::new(), shared: Vec::new(), sweep_at: Duration::ZERO };
         Throttle { per_sec: per_sec.into(), burst: burst.into(), paid_until: Mutex::new(counters) }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_passes_and_then_as_many_as_the_rate_allows() {
+    fn a_burst_passes_and_later_events_are_limited_to_the_rate() {
         let throttle = Throttle::new(10, 5);
         let passed_at = |ms: u64| {
             let now = Duration::from_millis(ms);

@@ -25,21 +25,21 @@ use crate::{
     placement::FIRST,
 };
 
-/// How often a change is made again because another one came first.
+/// How often a change is retried after a conflict with another one.
 const ATTEMPTS: usize = 100;
-/// A node waits for a change from its primary in this many steps of this length.
+/// How often, and at what interval, a node polls for a change from its primary.
 const ARRIVAL_POLLS: usize = 1000;
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 const ON_REPLICA: &str = "a replica does not change the users of its primary";
 pub(crate) const NEEDS_PEER_KEY: &str = "a password or a rule for the user default also closes the log to the other nodes: first start \
                                          all nodes with the same --peer-key-file";
 
-/// The way to the node that stores users.
+/// Forwards requests to the node that stores the users.
 pub(crate) trait ForwardUsers: Send + Sync {
-    /// Runs `Access::store_users` there.
+    /// Runs `Access::store_users` on that node.
     fn forward(self: Arc<Self>, next: Users, by: Option<Caller>) -> BoxFuture<'static, Result<Users>>;
 
-    /// Asks for the revision of its users. `None`: it runs a release that does not answer this.
+    /// Requests the revision of that node's users. `None`: its release does not support the request.
     fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>>;
 }
 
@@ -171,7 +171,7 @@ impl Access {
         Ok(())
     }
 
-    /// On the primary of the first set: stores these users if theirs is the next revision. Returns the committed ones.
+    /// On the primary of the first set: stores these users if they have the next revision. Returns the committed ones.
     pub async fn store_users(&self, mut next: Users, by: Option<&Caller>) -> Result<Users> {
         // A deposed primary must not confirm that there is nothing to revoke.
         self.log.wait_for_lease().await;

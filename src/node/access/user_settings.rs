@@ -25,14 +25,14 @@ use crate::node::{
 const RECORD: &str = ".applied-users";
 /// Release 0.2.0 writes this file if it has settings for users.
 const RELEASED_RECORD: &str = ".users";
-/// The interval between two looks at the stored users. It is shorter than the pause before a password is replaced.
+/// The interval between two checks of the stored users, which is shorter than the pause before a password is replaced.
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);
-/// The pause after a failure doubles between these, because a merge of thousands of users is costly.
+/// The pause after a failure doubles between these bounds, because a merge of thousands of users is costly.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 impl Access {
-    /// Takes the users of the settings, before the first request.
+    /// Loads the users of the settings, before the first request.
     pub fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
         self.has_peer_key.store(has_peer_key, Ordering::Relaxed);
         let is_shared =
@@ -120,7 +120,8 @@ impl Access {
         self.record_first_users().await;
     }
 
-    /// Writes the first record of a single node. It may get its users from another node, once it is a replica or in a cluster.
+    /// Writes the first record of a single node. The node may get its users from another node, once it is a replica or in a
+    /// cluster.
     async fn record_first_users(self: &Arc<Self>) {
         while self.lacks_record.load(Ordering::Relaxed) {
             sleep(10 * OBSERVE_EVERY).await;
@@ -131,7 +132,7 @@ impl Access {
         }
     }
 
-    /// Updates the record from the stored users. If they are current, `last` has and gets those of the last such call.
+    /// Updates the record from the stored users. If they are current, `last` holds those of the previous such call, and is updated.
     pub(super) async fn observe_users(self: &Arc<Self>, last: Option<&mut Option<Users>>) {
         let table = self.keys();
         let mut own = OwnUsers::clone(&table.own);
@@ -142,7 +143,7 @@ impl Access {
         self.record_own_users(own).await;
     }
 
-    /// Tries once to store the merge of the settings. Health has the reason of a failure.
+    /// Tries once to store the merge of the settings. The health check reports the reason for a failure.
     pub async fn store_own_users(self: &Arc<Self>) -> bool {
         let _turn = self.changing.lock().await;
         let own = self.keys().own.clone();

@@ -25,7 +25,7 @@ const FLUSH_POLL: Duration = Duration::from_millis(100);
 /// After this time the members' clocks have been compared again.
 const SET_SETTLES: Duration = Duration::from_secs(2);
 
-/// In milliseconds. The time of the log does not jump, so the latest lag converts all its times to the corrected clock.
+/// The lag in milliseconds. The time of the log does not jump, so the latest lag converts all its times to the corrected clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClockLag(u64);
 
@@ -46,7 +46,7 @@ impl ClockLag {
         UnixMillis(at.0.saturating_sub(self.0))
     }
 
-    /// The part that a second clock confirms, which is this far ahead of the log. The rest may be an error of the first.
+    /// The part of the lag that is confirmed by a second clock, which is `ahead` of the log. The rest may be an error of the first.
     pub(crate) fn confirmed_by(self, ahead: Duration) -> ClockLag {
         match ahead.as_millis() as u64 {
             ..CHANGE_MIN_MS => ClockLag(0),
@@ -56,7 +56,7 @@ impl ClockLag {
 }
 
 impl ConfigStore {
-    /// As it is stored.
+    /// The stored lag.
     pub fn clock_lag(&self) -> ClockLag {
         self.document().map(|document| document.clock_lag).unwrap_or_default()
     }
@@ -74,7 +74,7 @@ impl ConfigStore {
         let (moment, stored) = (self.storage.engine.moment(), self.clock_lag().0);
         let [least, most] =
             skews.map(|skew| skew.to_remote(moment.now()).0.saturating_sub(moment.engine_now().0));
-        // It moves only as far as a whole quorum of clocks has moved.
+        // The lag moves only as far as a whole quorum of clocks has moved.
         let lag_ms = stored.max(least).min(most);
         (lag_ms.abs_diff(stored) >= CHANGE_MIN_MS).then_some(lag_ms)
     }
@@ -120,7 +120,7 @@ impl ConfigStore {
         }
     }
 
-    /// For a shutdown: the operator may have just corrected the clock.
+    /// Stores the lag at shutdown, because the operator may have just corrected the clock.
     pub async fn flush_clock_lag(&self) {
         if self.storage.engine.is_member()
             && self.log.role() != Role::Primary

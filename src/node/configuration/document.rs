@@ -1,6 +1,7 @@
 //! The configuration of the data set: the keys of clients, its functions, the settings of a replica set, and its place in a cluster.
 //!
-//! It is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with one frame.
+//! The configuration is in the log, so it is the same in all copies of the data set. Each change replaces the whole document with
+//! one frame.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,10 +33,11 @@ const GROWN_LEN_MAX: usize = CONFIG_LEN_MAX - (8 << 10);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::node) struct Document {
-    /// The format version that the other fields need, if it is above 1. It comes first, where the storage of replicas and backups looks for it.
+    /// The format version that the other fields need, if it is above 1. This field comes first, where the storage of replicas and
+    /// backups looks for it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub format: u64,
-    /// Its primary was started with an operator's key, so every copy requires keys too.
+    /// The primary was started with an operator's key, so every copy requires keys too.
     #[serde(default)]
     pub is_protected: bool,
     pub keys: Vec<StoredKey>,
@@ -45,7 +47,7 @@ pub(in crate::node) struct Document {
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub term_base: u64,
-    /// The set began from a copy, or was refused as one. It serves no key until the cluster confirms its map.
+    /// The set began from a copy, or was refused as one. A fenced set serves no key until the cluster confirms its map.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
     /// The settings of the replica set that has, or had, this data.
@@ -150,7 +152,7 @@ impl Document {
         })
     }
 
-    /// Release 84258ad could store an address of the first set without its host, as `http://:6379`. The set corrects the
+    /// Preview 2 could store an address of the first set without its host, as `http://:6379`. The set corrects the
     /// placeholder when it starts with `--advertise`.
     fn with_missing_hosts(bytes: &[u8]) -> Option<Document> {
         let mut document: serde_json::Value = serde_json::from_slice(bytes).ok()?;
@@ -200,7 +202,7 @@ impl Document {
     }
 }
 
-/// What this process has seen of the changes of the document.
+/// The changes of the document that this process has seen.
 #[derive(Debug, Default)]
 pub(in crate::node) struct History {
     /// The last document that `served` knows.
@@ -218,7 +220,7 @@ impl History {
         }
         let slots = match self.writing.take() {
             Some((bytes, slots)) if bytes == config.bytes => slots,
-            // Another node has written it, and perhaps others before it.
+            // Another node has written the document, and perhaps others before it.
             _ => {
                 self.served.interrupt();
                 Document::parse(&config.bytes).map(|document| document.served()).unwrap_or_default()
@@ -269,7 +271,7 @@ pub(in crate::node) fn clock_lag_of(config: &[u8]) -> Duration {
     Document::parse(config).map(|document| document.clock_lag.span()).unwrap_or_default()
 }
 
-/// Whether this is the place of a set that has inherited its settings.
+/// Whether this is the placement of a set that has inherited its settings.
 pub(in crate::node) fn is_joined(placement: &Placement) -> bool {
     !placement.is_awaited() && placement.own != FIRST
 }
@@ -289,7 +291,7 @@ pub(in crate::node) fn inherit(config: &[u8], settings: &mut Settings, scope: &m
     (settings.eviction, *scope) = (policy.eviction, policy.scope);
 }
 
-/// The policy of the set if it overrides the flag `own`, else that. The policy of a cluster also overrides a missing flag.
+/// Returns the set's policy if it overrides the flag `own`, and otherwise `own`. A cluster's policy also overrides a missing flag.
 pub(in crate::node) fn inherited(stored: Option<Chosen<String>>, own: Policy, has_joined: bool) -> Policy {
     let stored =
         stored.filter(|stored| stored.flag == own.name() || has_joined && own.name() == Policy::DEFAULT);

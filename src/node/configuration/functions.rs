@@ -1,7 +1,7 @@
-//! The libraries of `FUNCTION LOAD`. They are part of the configuration of the data set, so they survive a restart, a flush and a
-//! failover, and are in every backup.
+//! The libraries of `FUNCTION LOAD`. Libraries are part of the configuration of the data set, so they survive a restart, a flush
+//! and a failover, and are in every backup.
 //!
-//! Release 84258ad cannot read a configuration that has them. So the first one needs format version 2.
+//! Preview 2 cannot read a configuration that has them. So the first one needs format version 2.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -17,9 +17,9 @@ use crate::{
     sync::Mutex,
 };
 
-/// Bytes of all libraries as JSON …
+/// The maximum bytes of all libraries as JSON.
 const LEN_MAX: usize = 4 << 20;
-/// … and in the configuration, half of which must stay free for keys and the cluster map.
+/// The maximum bytes of all libraries in the configuration, half of which must stay free for keys and the cluster map.
 const STORED_LEN_MAX: usize = 128 << 10;
 const NAME_LEN_MAX: usize = 256;
 
@@ -50,7 +50,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Functions {
     pub libraries: Vec<Arc<Library>>,
-    /// By name in lower case: the number of its library, and its own number there.
+    /// Maps each lower-case function name to the index of its library, and its index in that library.
     places: HashMap<Vec<u8>, (usize, usize)>,
     stored: Option<String>,
 }
@@ -67,7 +67,7 @@ impl Functions {
         Ok(Functions { libraries, places, stored })
     }
 
-    /// Case does not matter.
+    /// Finds a function by name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<(&Arc<Library>, &FunctionInfo)> {
         let &(number, own) = self.places.get(&name.to_ascii_lowercase())?;
         Some((&self.libraries[number], &self.libraries[number].functions[own]))
@@ -82,7 +82,7 @@ impl Functions {
 #[derive(Debug, Default)]
 pub(in crate::node) struct FunctionCache(Mutex<(Lsn, Arc<Functions>)>);
 
-/// JSON, compressed with zstd, in base64.
+/// Encodes the libraries as JSON, compressed with zstd, in base64.
 fn encode(libraries: &[Library]) -> Result<Option<String>> {
     let json = serde_json::to_vec(libraries).expect("texts are valid JSON");
     let too_long = |len, max| {

@@ -1,4 +1,5 @@
-//! The nodes that are joining this replica set, and whom they replace. `replica_set::membership::newcomers` acts on them.
+//! The nodes that are joining this replica set, and the members that they replace. `replica_set::membership::newcomers` acts on
+//! them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,19 +11,19 @@ use serde::{Deserialize, Serialize};
 use super::{ConfigStore, upgrade::FORMAT_OPERATIONS};
 use crate::node::{blocking::run_blocking, error::Result};
 
-/// What a set intends with a new member.
+/// The plan of a set for one new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Join {
-    /// Where the new member answered.
+    /// The HTTP address at which the new member answered.
     pub http: String,
-    /// The members that leave when it follows the log.
+    /// The members that leave when the new member follows the log.
     pub replaces: BTreeSet<u64>,
     /// No operator has named those members, so they stay if they return.
     pub only_if_gone: bool,
 }
 
-/// By the id of the new member.
+/// The joins, by the id of the new member.
 pub(crate) type Joins = BTreeMap<u64, Join>;
 
 impl ConfigStore {

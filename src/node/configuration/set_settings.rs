@@ -1,15 +1,16 @@
 //! The settings that belong to a replica set: the memory limit, the eviction policy and the keyspace notifications.
 //!
-//! They are in the configuration of the data set, so they survive a failover and a restart. As long as nothing was changed and
-//! all members have the same flags, nothing is stored, and each member uses its flags. A stored value remembers the flag that it
-//! overrides: when all members have another one, the operator has changed it, and it applies. `replica_set::settings` decides that.
+//! These settings are in the configuration of the data set, so they survive a failover and a restart. As long as nothing was
+//! changed and all members have the same flags, nothing is stored, and each member uses its flags. A stored value remembers the
+//! flag that it overrides: when all members have another one, the operator has changed it, and it applies. `replica_set::settings`
+//! decides that.
 
 use emberkeep_storage::{Scope, Settings};
 use serde::{Deserialize, Serialize};
 
 use crate::node::storage::policy::Policy;
 
-/// Settings, of a member's flags or of a change. `None`: none, or unchanged.
+/// The settings in a member's flags or in a change. `None` means unset, or unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Values {
@@ -33,7 +34,7 @@ pub(crate) struct Stored {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Chosen<T> {
     pub value: T,
-    /// The value of the members' flags at that time.
+    /// The value of the members' flags when this setting was stored.
     pub flag: T,
 }
 
@@ -50,7 +51,7 @@ impl Values {
         self.notifications.take_if(|_| change.notifications.is_some());
     }
 
-    /// These values, and for the missing ones those of `others`.
+    /// Fills in the missing values from `others`.
     pub fn or(self, others: Values) -> Values {
         Values {
             max_bytes: self.max_bytes.or(others.max_bytes),
@@ -73,7 +74,7 @@ impl Stored {
         *self == Stored::default()
     }
 
-    /// Takes an operator's change. `flags`: those of the primary.
+    /// Applies an operator's change. `flags` are the primary's flags.
     pub fn change(&mut self, change: Values, flags: Values) {
         fn choose<T: Clone>(stored: &mut Option<Chosen<T>>, value: Option<T>, flag: Option<T>) {
             if let Some(value) = value {

@@ -1,8 +1,8 @@
-//! The gate of the format version. Release 84258ad reads version 1, 23ada547 also version 2, and 3ec12258 version 3.
+//! The gate of the format version. Preview 2 reads version 1, preview 3 also version 2, and 0.2.0 version 3.
 //!
 //! The mark in the MANIFEST is the only state, and each replica set has its own gate. The primary raises it when every member and
 //! every connected replica runs a release that reads the format. From then on, earlier releases get no log and cannot join.
-//! Writes raise it to 2 at most, because release 23ada547 must be able to take the data back until an operator decides otherwise.
+//! Writes raise it to 2 at most, because preview 3 must be able to take the data back until an operator decides otherwise.
 
 use std::{
     pin::Pin,
@@ -28,9 +28,9 @@ pub(crate) const FORMAT_ZONES: u16 = 3;
 pub(crate) const FORMAT_OPERATIONS: u16 = 4;
 /// The header in which a node or a tool sends [`FORMAT_MAX`]. A parameter would not do: earlier releases refuse unknown ones.
 pub(crate) const FORMAT_HEADER: &str = "emberkeep-format";
-/// The field of a greeting that has it.
+/// The field of a greeting that carries [`FORMAT_MAX`].
 pub(crate) const FORMAT_FIELD: &str = "format_max";
-/// A failed attempt answers for later ones, for this many times as long as it took. So few writes wait for a node that hangs.
+/// The error of a failed attempt is reused for this many times its duration, so that few writes wait for a node that hangs.
 const REFUSED_FOR: u32 = 10;
 
 /// The outcome of an upgrade.
@@ -45,7 +45,7 @@ pub(crate) trait UpgradeSet: Send + Sync {
     fn upgrade(&self, version: u16) -> Upgraded<'_>;
 }
 
-/// A field of a node's status for its replicas and backups. Releases up to 23ada547 leave it out.
+/// A field of a node's status for its replicas and backups. Releases up to preview 3 leave it out.
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub(crate) struct SourceFormat {
@@ -54,12 +54,12 @@ pub(crate) struct SourceFormat {
 
 #[derive(Default)]
 pub(in crate::node) struct Gate {
-    /// Held during an attempt. The version that failed last, its error, and until when it is repeated.
+    /// Held during an attempt. Holds the version that failed last, its error, and until when that error is reused.
     refused: Mutex<Option<(u16, Error, Instant)>>,
     set: OnceLock<Weak<dyn UpgradeSet>>,
 }
 
-/// A version for operators, with the command that raises it.
+/// Describes a version for operators, with the command that raises it.
 pub(crate) fn describe_format(version: u16) -> String {
     describe_upgrade(version, FORMAT_MAX)
 }

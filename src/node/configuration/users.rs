@@ -1,11 +1,11 @@
-//! The users of the Redis port, as the configuration of the data set stores them. That port gives their rules a meaning.
+//! The users of the Redis port, as the configuration of the data set stores them. The Redis port interprets their rules.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// The user of clients that name none.
+/// The user of clients that send no user name.
 pub(crate) const DEFAULT_USER: &str = "default";
 /// The selector that permits everything.
 pub(crate) const ALL_RULES: &str = "~* &* +@all";
@@ -13,7 +13,8 @@ pub(crate) const ALL_RULES: &str = "~* &* +@all";
 pub(crate) const USERS_LEN_MAX: usize = 94 << 10;
 /// Narrower rules may be this much longer than those that they replace.
 const NARROWED_GROWTH_MAX: usize = 1 << 10;
-/// The most revoked passwords that are stored. They fit into the room that the configuration keeps for revocations.
+/// The maximum number of revoked passwords that are stored. That many fit into the room that the configuration keeps for
+/// revocations.
 const REVOKED_MAX: usize = 128;
 /// The length of each half of a [`User::digest`].
 const HALF_LEN: usize = 32;
@@ -22,13 +23,14 @@ const HALF_LEN: usize = 32;
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct User {
     pub is_on: bool,
-    /// Any password is right.
+    /// Any password is accepted.
     pub is_nopass: bool,
     /// The SHA-256 of each password, in hexadecimal.
     pub hashes: Vec<String>,
     /// The rules of each selector, separated by spaces. The first is the root selector.
     pub selectors: Vec<String>,
-    /// The revision that created it; 0 until it is stored. Connections of a deleted user must not pass to a new one of that name.
+    /// The revision that created the user; 0 until it is stored. Connections of a deleted user must not pass to a new one of that
+    /// name.
     pub since: u64,
     /// Only for `default`: an admin has changed it while API keys were required, so `nopass` is deliberate.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -36,7 +38,7 @@ pub(crate) struct User {
 }
 
 impl User {
-    /// `default`, until it is changed.
+    /// The initial definition of `default`.
     pub fn open() -> User {
         User { is_on: true, is_nopass: true, selectors: vec![ALL_RULES.to_owned()], ..User::default() }
     }
@@ -45,7 +47,7 @@ impl User {
         self.selectors.first().is_some_and(|root| root == ALL_RULES)
     }
 
-    /// Whether anybody may do anything as this user.
+    /// Whether any client may run any command as this user.
     pub fn is_open(&self) -> bool {
         self.is_on && self.is_nopass && self.is_unlimited()
     }
@@ -129,9 +131,9 @@ pub(crate) struct Definitions {
     pub users: UserMap,
     /// There is an ACL file or a `user` line, so a missing name was deleted, not forgotten with its flag.
     pub has_list: bool,
-    /// That list defines `default`.
+    /// The ACL file or a `user` line defines `default`.
     pub lists_default: bool,
-    /// They are within [`USERS_LEN_MAX`].
+    /// The definitions fit within [`USERS_LEN_MAX`].
     pub fits: bool,
 }
 
@@ -163,7 +165,7 @@ impl Users {
         USERS_LEN_MAX + revoked
     }
 
-    /// Continues the revoked passwords of `before` with those that these users no longer have.
+    /// Extends the revoked passwords of `before` with those that these users no longer have.
     pub fn note_revoked(&mut self, before: &Users) {
         let of = |users: &Users| {
             Vec::from_iter(users.all.iter().flat_map(|(name, user)| fingerprints(name, Some(user))))
@@ -236,7 +238,8 @@ impl Users {
         self.digests(name).is_some_and(|(rules, _)| rules == user.rules_digest())
     }
 
-    /// If the passwords of this definition are the last that were taken from any settings: whether the user was on there.
+    /// Whether the user was enabled in this definition. `None` unless its passwords are the last that were applied from any
+    /// settings.
     pub fn applied_switch(&self, name: &str, user: &User) -> Option<bool> {
         let (_, login) = self.digests(name)?;
         [true, false].into_iter().find(|is_on| login == user.login_digest(*is_on))

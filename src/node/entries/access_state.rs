@@ -25,14 +25,14 @@ use crate::{
 const NAME: &str = ".access-state";
 /// Enough for a stripe of thirteen million entries.
 const CHUNK_LEN_MAX: u32 = 64 << 20;
-/// A save is due after a second for this many entries, which limits it to 100 KB a second …
+/// The save interval is one second per this many entries, which limits saves to 100 KB a second.
 const ENTRIES_PER_SECOND: u64 = 20_000;
-/// … but within these seconds.
+/// The minimum and maximum save interval, in seconds.
 const INTERVAL: (u64, u64) = (5, 50);
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct AccessState {
-    /// Chunks from the primary, or samples from its followers.
+    /// Counts the chunks received from the primary, and the samples from its followers.
     received: AtomicU64,
     /// [`Node::access_changes`] at the last save. Held during a save.
     saved: Mutex<u64>,

@@ -19,13 +19,13 @@ const NO_LOG: &str = "The key does not exist. With --memory-only this node keeps
 /// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It exists.
+    /// The key exists.
     Present,
-    /// Its deadline has passed.
+    /// The key's deadline has passed.
     Expired,
-    /// It was evicted because of this limit.
+    /// The key was evicted because of this limit.
     Evicted(Limit),
-    /// A client has deleted it, the last element of its collection, or the whole database.
+    /// A client has deleted the key, the last element of its collection, or the whole database.
     Deleted,
     /// The log has no change of this key.
     NeverSeen,
@@ -77,7 +77,7 @@ impl Node {
                 since: None,
             });
         }
-        // Else a delete that was just confirmed could be missing in the log.
+        // Otherwise a delete that was just confirmed could be missing in the log.
         self.wait_for(self.barrier_now()).await?;
         let turn = self.explaining.clone().lock_owned().await;
         let (engine, searched) = (self.engine.clone(), key.bytes.to_vec());
@@ -127,7 +127,7 @@ fn explained(found: &Explanation, now: UnixMillis) -> Explained {
     Explained { state, text, last: Some((place.lsn, *at)), since: Some(since) }
 }
 
-/// The last change did not remove the entry. So it has expired and is not removed yet, or it was written a moment ago.
+/// Explains an absent key whose last change was no removal: it has expired and is not removed yet, or it was written a moment ago.
 fn still_there(deadline: Option<UnixMillis>, now: UnixMillis) -> (State, String) {
     match deadline.filter(|deadline| *deadline <= now) {
         Some(deadline) => (State::Expired, format!("The key expired at {}.", time(deadline))),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_vanish_has_a_state_and_a_sentence() {
+    fn each_cause_of_a_missing_key_has_a_state_and_an_explanation() {
         let key = || b"k".to_vec();
         let reason = |limit| What::Remove(key(), Reason::Evicted(limit));
         for (what, expected, says) in [

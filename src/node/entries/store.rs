@@ -27,13 +27,13 @@ use crate::node::{
 /// A write that a protocol requests.
 #[derive(Clone, Debug)]
 pub struct Put<'a> {
-    /// 1 byte up to the configured limit.
+    /// The key, from 1 byte up to the configured limit.
     pub key: &'a [u8],
-    /// Up to the configured limit.
+    /// The value, up to the configured limit.
     pub value: Bytes,
     /// Media type, at most 255 bytes of visible ASCII.
     pub content_type: Option<&'a str>,
-    /// How long it lives. An instant is of the system clock.
+    /// When the entry expires. An instant refers to the system clock.
     pub expiry: Expiry,
     /// The write happens only if this holds.
     pub condition: Condition<'a>,
@@ -54,9 +54,9 @@ impl Put<'_> {
 pub struct Written {
     /// There was no entry before.
     pub created: bool,
-    /// Its LSN, which is also the version of the entry.
+    /// The LSN of the write, which is also the version of the entry.
     pub seq: u64,
-    /// The level that it has reached when the reply is sent.
+    /// The level that the write has reached when the reply is sent.
     pub level: Level,
     /// When the entry expires, if that is known.
     pub deadline: Option<UnixMillis>,

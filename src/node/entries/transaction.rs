@@ -28,7 +28,7 @@ impl Node {
         self.engine.transact(barrier, work)
     }
 
-    /// The entry of a key, with its deadline by the engine's clock. `counts`: as an access.
+    /// The entry of a key, with its deadline by the engine's clock. `counts`: the lookup counts as an access.
     #[inline]
     pub(crate) fn look_up(&self, key: Key<'_>, counts: bool, barrier: &mut AckBarrier) -> Option<Entry> {
         if counts { self.engine.get(key) } else { self.engine.peek(key) }.defer(barrier)
@@ -63,7 +63,7 @@ impl Node {
         self.engine.watch()
     }
 
-    /// Joins the clients that wait for elements of these keys.
+    /// Registers a waiter for elements of these keys.
     pub(crate) fn waiter<'k>(&self, keys: impl IntoIterator<Item = Key<'k>>, data_type: DataType) -> Waiter {
         self.engine.waiter(keys, data_type)
     }
@@ -73,7 +73,7 @@ impl Node {
         self.engine.set_consumer_keys(is_chosen);
     }
 
-    /// Joins the clients that wait for entries of these streams.
+    /// Registers a waiter for entries of these streams.
     pub(crate) fn stream_waiter<'k>(
         &self,
         keys: impl IntoIterator<Item = (Key<'k>, StreamId)>,
@@ -82,7 +82,7 @@ impl Node {
         self.engine.stream_waiter(keys, group)
     }
 
-    /// Whether this key, or else any key, has elements that a waiting client is about to get.
+    /// Whether this key, or any key for `None`, has elements that a waiting client is about to get.
     pub(crate) fn is_awaited(&self, key: Option<Key<'_>>) -> bool {
         key.map_or_else(|| self.engine.is_any_awaited(), |key| self.engine.is_awaited(key))
     }

@@ -1,7 +1,7 @@
 //! Streams the changes of the data set to clients.
 //!
-//! They come from the log. So a client can resume at its last place, also on another node and after a crash of either side: no
-//! change is missing or repeated.
+//! The changes come from the log. So a client can resume at its last place, also on another node and after a crash of either
+//! side: no change is missing or repeated.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,11 +27,11 @@ pub(in crate::node) const READS_MAX: usize = 4;
 /// Which changes a client wants.
 #[derive(Clone, Debug, Default)]
 pub struct Watched {
-    /// Only keys with this prefix.
+    /// Matches only keys with this prefix.
     pub prefix: Vec<u8>,
-    /// In this database.
+    /// Matches only keys in this database.
     pub database: u16,
-    /// With the values, unless they are long.
+    /// Includes the values, unless they are long.
     pub values: bool,
 }
 

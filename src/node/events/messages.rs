@@ -1,6 +1,6 @@
-//! The messages of publish and subscribe: who gets them on this node, and the recent ones, which other nodes read.
+//! The messages of publish and subscribe: their delivery on this node, and the recent ones, which other nodes read.
 //!
-//! They are not logged. A node that has lost its connection continues where it was, as long as the messages are kept; otherwise
+//! Messages are not logged. A node that has lost its connection continues where it was, as long as the messages are kept; otherwise
 //! it disconnects its subscribers.
 //!
 //! Not here: the connections (`replication::messages`), and subscriptions (`resp::events::hub`).
@@ -24,12 +24,12 @@ const KEPT_BYTES_MAX: usize = 32 << 20;
 /// The memory of a message besides its channel and its payload.
 const OVERHEAD: usize = 160;
 
-/// Who gets a message.
+/// The subscribers that receive a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Audience {
     /// The subscribers of its channel in the whole cluster.
     Cluster = 1,
-    /// Those in this replica set.
+    /// The subscribers of its channel in this replica set.
     Set = 2,
     /// The subscribers of its sharded channel, which are in this set.
     Shard = 3,
@@ -40,7 +40,7 @@ pub(crate) struct Message {
     pub audience: Audience,
     pub channel: Arc<[u8]>,
     pub payload: Arc<[u8]>,
-    /// The writes that it reports or follows. No subscriber gets it while a crash could undo them.
+    /// The writes that the message reports or follows. It is not delivered while a crash could undo them.
     pub barrier: AckBarrier,
 }
 
@@ -52,17 +52,17 @@ impl Message {
 
 /// The subscribers of this node.
 pub(crate) trait Subscribers: Send + Sync {
-    /// Returns how many get it.
+    /// Delivers a message, and returns the number of subscribers that got it.
     fn deliver(&self, message: &Message) -> usize;
 
-    /// Messages were missed, or cannot arrive.
+    /// Disconnects the subscribers, because messages were missed or cannot arrive.
     fn disconnect(&self, why: &str);
 }
 
 /// Whether the messages of other nodes arrive here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Reception {
-    /// Nothing reads them, as in a detached copy.
+    /// This node never reads them, as in a detached copy.
     #[default]
     Never,
     /// No subscriber has asked for them so far.
@@ -85,13 +85,13 @@ pub(crate) struct Messages {
 
 #[derive(Debug, Default)]
 struct Recent {
-    /// Each with whether it was published on this node, and when it came.
+    /// The recent messages, each with whether it was published on this node, and when it arrived.
     kept: VecDeque<(Message, bool, Instant)>,
     bytes: usize,
     /// The number of all messages so far.
     end: u64,
     losses: u64,
-    /// Other nodes may ask for them.
+    /// Other nodes may ask for the messages.
     is_read: bool,
 }
 
@@ -124,7 +124,7 @@ impl Messages {
             .and_then(Weak::upgrade)
             .map_or(0, |subscribers| subscribers.deliver(&message));
         let mut recent = self.lock();
-        // One that is not kept counts too, so that a reader notices its loss.
+        // A message that is not kept counts too, so that a reader notices its loss.
         recent.end += 1;
         if recent.is_read {
             let now = Instant::now();
@@ -157,7 +157,7 @@ impl Messages {
         self.lock().is_read = true;
     }
 
-    /// Drops those that are too old.
+    /// Drops the messages that are too old.
     pub fn trim(&self) {
         self.lock().trim(Instant::now());
     }

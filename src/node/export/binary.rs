@@ -41,10 +41,10 @@ pub(super) enum Version {
     Collections = 2,
 }
 
-/// In the place of the length of a content type.
+/// Marks a part of a collection, in place of the length of a content type.
 const PART: u16 = u16::MAX;
 const TRAILER: u32 = u32::MAX;
-/// Deadline, the two lengths and the database.
+/// The fixed bytes of a body: the deadline, the two lengths and the database.
 const BODY_FIXED: usize = 16;
 
 /// Writes the items that `entries` yields, and returns the number of keys.
@@ -276,6 +276,6 @@ mod tests {
         assert_eq!((out.len(), crcs), (73, GOLDEN_CRCS));
     }
 
-    /// Of the header, the record, the trailer, and all before the trailer.
+    /// The CRCs of the header, the record, the trailer, and all bytes before the trailer.
     const GOLDEN_CRCS: [u32; 4] = [0xe744_9c07, 0x9895_59b1, 0x3f07_659b, 0x8efe_ee61];
 }

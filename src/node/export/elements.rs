@@ -18,7 +18,7 @@ pub(super) const PART_BYTES: usize = 512 << 10;
 /// Bytes that a part counts for each element besides its content: more than the element needs in the log, in a command or in JSON.
 const ELEMENT_OVERHEAD: usize = 64;
 
-/// A sequence of elements. Their deadlines are by the system clock.
+/// A sequence of elements. Deadlines refer to the system clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Elements {
     data_type: DataType,
@@ -31,7 +31,7 @@ impl Elements {
         Elements { data_type, bytes: Vec::new(), len: 0 }
     }
 
-    /// Takes what [`bytes`](Self::bytes) has returned. `None` if it is malformed.
+    /// Parses what [`bytes`](Self::bytes) has returned. `None` if it is malformed.
     pub(crate) fn parse(data_type: DataType, bytes: Vec<u8>) -> Option<Elements> {
         let (mut rest, mut len) = (&bytes[..], 0);
         while !rest.is_empty() {
@@ -67,7 +67,7 @@ impl Elements {
         self.iter().map(|element| element.name.len().max(element.value.len())).max().unwrap_or(0)
     }
 
-    /// Whether it is still one part with this element. One that is longer than a part has a part for itself.
+    /// Whether this element still fits into the part. An element that is longer than a part gets a part of its own.
     pub(crate) fn has_room(&self, element: &Element<'_>) -> bool {
         let bytes = self.bytes.len() + element.name.len() + element.value.len();
         // An empty field of an entry has 2 bytes here, and 24 in JSON.
@@ -100,7 +100,7 @@ impl Elements {
         std::iter::from_fn(move || read(self.data_type, &mut rest))
     }
 
-    /// Adds them to a collection: to a list at its end. Fields that have expired are left out.
+    /// Adds the elements to a collection, at the end for a list. Fields that have expired are left out.
     pub(crate) fn add_to(&self, editor: &mut Editor<'_>, moment: Moment) {
         if self.data_type == DataType::List {
             let end = editor.view().len();
@@ -149,7 +149,7 @@ fn read_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..len)
 }
 
-/// A number of up to 49 bits.
+/// Reads a number of up to 49 bits.
 fn read_number(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..49).step_by(7) {

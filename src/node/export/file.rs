@@ -33,7 +33,7 @@ impl<'v> NewFile<'v> {
     /// writer may use.
     ///
     /// # Errors
-    /// What the file system reports, here and below.
+    /// The errors of the file system, as in the other methods.
     pub fn create(
         vfs: &'v dyn Vfs,
         dir: &Path,
@@ -119,7 +119,7 @@ impl Drop for NewFile<'_> {
     }
 }
 
-/// A file read front to back. Its limit is the number of bytes that are still unread.
+/// A file read front to back. The limit is the number of bytes that are still unread.
 pub(in crate::node) type Source = io::Take<BufReader<Cursor>>;
 
 pub(in crate::node) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Source> {

@@ -71,7 +71,7 @@ struct Object<'a> {
     value: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value64: Option<Cow<'a, str>>,
-    /// As text, because the parser of JSON may round a number to a neighbour.
+    /// Kept as text, because the parser of JSON may round a number to a neighbour.
     #[serde(skip_serializing_if = "Option::is_none")]
     score: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -47,11 +47,11 @@ pub(super) struct Storing<'e> {
     barrier: AckBarrier,
     /// The collection of which only some parts are stored.
     unfinished: Option<(u16, Vec<u8>)>,
-    /// Its type and length after the last part; `None` if a client has changed them.
+    /// The type and length of that collection after the last part; `None` if a client has changed them.
     shape: Shape,
     /// The current collection had expired when it began.
     is_expired: bool,
-    /// One of its elements that are stored does not expire, so the key must exist.
+    /// A stored element of the current collection does not expire, so the key must exist.
     is_lasting: bool,
 }
 

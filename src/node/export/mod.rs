@@ -107,7 +107,7 @@ impl ExportName {
     }
 }
 
-/// What was saved.
+/// The result of saving an export.
 #[derive(Clone, Debug)]
 pub struct Saved {
     /// Entries in the file.
@@ -116,7 +116,7 @@ pub struct Saved {
     pub bytes: u64,
 }
 
-/// What was loaded.
+/// The result of loading an export.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Loaded {
     /// Entries stored.
@@ -130,13 +130,13 @@ pub struct Loaded {
 pub struct Record<'a> {
     /// The database that a client of Redis selects for it.
     pub database: u16,
-    /// Its key.
+    /// The key.
     pub key: Cow<'a, [u8]>,
-    /// Its value.
+    /// The value.
     pub value: Cow<'a, [u8]>,
     /// The media type of the value, if it has one.
     pub content_type: Option<Cow<'a, str>>,
-    /// When it expires, by the system clock.
+    /// When the entry expires, by the system clock.
     pub deadline: Option<UnixMillis>,
 }
 

@@ -12,7 +12,7 @@ pub(crate) enum Item<'a> {
 }
 
 impl Item<'_> {
-    /// Whether its key is complete with it.
+    /// Whether this is the last item of its key.
     pub(crate) fn ends_key(&self) -> bool {
         !matches!(self, Item::Part(Part { has_more: true, .. }))
     }
@@ -54,7 +54,7 @@ impl Part {
         self.offset == 0 && !self.has_more
     }
 
-    /// Divides the elements into parts of the usual size. Another program may have written more of them into one line.
+    /// Divides the elements into parts of the usual size. Another program may have written more elements into one line.
     pub(crate) fn divided(mut self) -> Vec<Part> {
         let mut parts = Vec::new();
         for element in self.elements.take().iter() {

@@ -1,4 +1,4 @@
-//! The records of a stream as JSON. Their fields show their kind.
+//! The records of a stream as JSON. The fields of a record show its kind.
 //!
 //! ```json
 //! {"id":"5-0","fields":[{"field":"to","value":"ada"}]}
@@ -86,7 +86,7 @@ impl<'de> Deserialize<'de> for Field<'_> {
 }
 
 impl<'a> RecordJson<'a> {
-    /// Of an element of a stream.
+    /// Converts an element of a stream.
     pub(crate) fn of(element: Element<'a>) -> RecordJson<'a> {
         let (mut json, text) = (RecordJson::default(), |id: StreamId| Some(id.to_string()));
         match Record::decode(element.name, element.value)

@@ -54,7 +54,7 @@ impl ReplicatedLog {
         drop(self.storage.engine.wait_for(barrier));
     }
 
-    /// Starts the commit for replies that wait. The primary of a replica set proposes their writes in this thread.
+    /// Starts the commit for waiting replies. The primary of a replica set proposes their writes in this thread.
     pub(in crate::node) fn begin_commit(&self, barrier: AckBarrier) {
         if !self.is_reached(barrier) {
             // The waiting replies learn of a halted log.

@@ -19,14 +19,14 @@ use super::ReplicatedLog;
 /// Whether this member is the primary, and until when no other can be elected.
 #[derive(Debug)]
 pub(crate) struct LeaderLease {
-    /// Counts the beginnings and the ends, so it is odd on a primary.
+    /// Counts the starts and ends of leadership, so it is odd on a primary.
     changes: AtomicU64,
     /// The end of the lease, in nanoseconds of the node's monotonic clock.
     lease_end: AtomicU64,
     changed: watch::Sender<()>,
     /// The last frame that may be acknowledged at the level ONE.
     stored: watch::Sender<Lsn>,
-    /// The number of waits for a quorum. Unset: every write needs one, so they are not counted.
+    /// The number of waits for a quorum. Unset if every write needs one, in which case they are not counted.
     quorum_waits: OnceLock<watch::Sender<usize>>,
 }
 
@@ -52,13 +52,13 @@ impl Default for LeaderLease {
 }
 
 impl LeaderLease {
-    /// To be called before the engine leads.
+    /// Marks this member as the primary. Call it before the engine leads.
     pub fn begin(&self) {
         self.lease_end.store(0, Ordering::SeqCst);
         self.changes.fetch_or(1, Ordering::SeqCst);
     }
 
-    /// To be called before another member may be elected. The engine may take long to step down, if its disk hangs.
+    /// Ends the leadership. Call it before another member may be elected. The engine may take long to step down, if its disk hangs.
     pub fn end(&self) {
         let next = |changes: u64| (changes % 2 == 1).then_some(changes + 1);
         if self.changes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok() {
@@ -66,23 +66,23 @@ impl LeaderLease {
         }
     }
 
-    /// No other member is elected before this instant.
+    /// Extends the lease: no other member is elected before `until`.
     pub fn renew(&self, until: Duration) {
         self.lease_end.fetch_max(until.as_nanos() as u64, Ordering::SeqCst);
         self.changed.send_replace(());
     }
 
-    /// The frames of this primary up to `last` are on the disk of this member, or on those of a quorum.
+    /// Records that the frames of this primary up to `last` are on the disk of this member, or on those of a quorum.
     pub fn note_stored(&self, last: Lsn) {
         self.stored.send_if_modified(|stored| std::mem::replace(stored, last.max(*stored)) < last);
     }
 
-    /// Follows [`note_stored`](Self::note_stored).
+    /// Subscribes to the LSN of [`note_stored`](Self::note_stored).
     pub fn stored(&self) -> watch::Receiver<Lsn> {
         self.stored.subscribe()
     }
 
-    /// Lets writes that ask for the level ONE be acknowledged without a quorum. To be called before the member starts.
+    /// Lets writes that ask for the level ONE be acknowledged without a quorum. Call it before the member starts.
     pub fn allow_one(&self) {
         self.quorum_waits.get_or_init(watch::Sender::default);
     }
@@ -96,7 +96,7 @@ impl LeaderLease {
         self.quorum_waits.get().inspect(|waits| waits.send_modify(|waits| *waits += 1)).map(QuorumWait)
     }
 
-    /// Follows [`await_quorum`](Self::await_quorum). Never zero if every write needs a quorum.
+    /// Subscribes to the count of [`await_quorum`](Self::await_quorum). Never zero if every write needs a quorum.
     pub fn quorum_waits(&self) -> watch::Receiver<usize> {
         self.quorum_waits.get().map_or_else(|| watch::Sender::new(1).subscribe(), watch::Sender::subscribe)
     }

@@ -1,7 +1,7 @@
 //! Lets a read without a consistency level see every acknowledged write, on any member of a replica set.
 //!
 //! A follower asks the primary for its commit position, and waits until it has applied that. All reads that arrive during one round
-//! trip share the next one. `replica_set::read_index` asks.
+//! trip share the next one. `replica_set::read_index` sends the requests.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,12 +16,12 @@ use tokio::{
 
 use super::ReplicatedLog;
 
-/// After this time a read takes the member's own copy.
+/// After this time a read falls back to the member's own copy.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct ReadIndex {
-    /// `--default-read-level one`.
+    /// Set by `--default-read-level one`.
     is_off: AtomicBool,
     /// This member is in a zone without votes, where a round trip to the primary would be slow.
     is_remote: AtomicBool,

@@ -25,33 +25,33 @@ pub(super) struct Replicas {
 /// A replica that is connected.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    /// Where clients reach it.
+    /// Where clients reach the replica.
     pub at: Advertised,
-    /// Everything up to here is on its disk and visible to its readers.
+    /// Everything up to here is on the replica's disk and visible to its readers.
     pub lsn: Lsn,
-    /// Frames that it does not have yet.
+    /// Frames that the replica does not have yet.
     pub behind_frames: u64,
-    /// Their bytes, about.
+    /// The approximate bytes of those frames.
     pub behind_bytes: u64,
-    /// How long ago it was last up to date. `None`: not since it connected.
+    /// How long ago the replica was last up to date. `None`: not since it connected.
     pub behind: Option<Duration>,
 }
 
 #[derive(Debug)]
 struct Connected {
     at: Advertised,
-    /// The newest format that its release reads.
+    /// The newest format that the replica's release reads.
     format_max: u16,
     lsn: Lsn,
-    /// Bytes of the log that it lacked when this node had written `log_bytes`.
+    /// Bytes of the log that the replica lacked when this node had written `log_bytes`.
     missing_bytes: u64,
     /// Bytes of the log that this process had written at that time.
     log_bytes: u64,
-    /// Bytes of frames that it has received on this connection.
+    /// Bytes of frames that the replica has received on this connection.
     taken_bytes: u64,
-    /// When it was last up to date.
+    /// When the replica was last up to date.
     current_at: Option<Duration>,
-    /// Positions that this node has announced to it, and when. The newest one that it has confirmed gives the age of its
+    /// Positions that this node has announced to the replica, and when. The newest one that it has confirmed gives the age of its
     /// data.
     announced: VecDeque<(Lsn, Duration)>,
 }
@@ -162,7 +162,7 @@ impl ReplicatedLog {
     /// Records that a replica has everything up to `lsn` on its disk, and has received `bytes` of frames on this connection.
     pub fn replica_confirmed(&self, id: u64, lsn: Lsn, bytes: u64) {
         let stats = self.storage.engine.stats();
-        // It cannot have more than there is.
+        // A replica cannot have more than this node has made durable.
         let (lsn, log_bytes) = (lsn.min(stats.durable), stats.log_bytes);
         if let Some(replica) = self.replication.replicas().connected.get_mut(&id) {
             let taken = bytes.saturating_sub(replica.taken_bytes);

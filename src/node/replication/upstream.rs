@@ -17,7 +17,7 @@ use crate::{
 
 /// How long a request waits for a new primary of the replica set: usually there is one within two seconds.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
-/// Polling interval of this wait.
+/// Polling interval of the wait for an election.
 const ELECTION_POLL: Duration = Duration::from_millis(10);
 /// Polling interval for the replacement of a primary that has not answered.
 const REPLACED_POLL: Duration = Duration::from_millis(100);
@@ -31,15 +31,15 @@ pub const AGE_UNKNOWN: Duration = Duration::from_secs(u32::MAX as u64);
 /// The primary of this node, as far as it is known.
 #[derive(Clone, Debug)]
 pub struct Upstream {
-    /// Its address.
+    /// The address of the primary.
     pub primary: Address,
-    /// Its Redis port, once that is known.
+    /// The primary's Redis port, once that is known.
     pub resp: Option<Address>,
-    /// The node that it follows, if it is a replica itself.
+    /// The node that the primary follows, if it is a replica itself.
     pub follows: Option<Address>,
-    /// The state of the connection to it.
+    /// The state of the connection to the primary.
     pub link: Link,
-    /// When it was last heard, by the monotonic clock.
+    /// When the primary was last heard, by the monotonic clock.
     pub heard_at: Option<Duration>,
     /// When this node last had everything that the primary had announced.
     pub current_at: Option<Duration>,
@@ -55,13 +55,13 @@ impl Upstream {
 /// The connection of a replica to its primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// It does not answer, for this reason.
+    /// The primary does not answer, for this reason.
     Connecting(String),
-    /// Its snapshot is being copied: bytes copied, and bytes in total.
+    /// The primary's snapshot is being copied: bytes copied, and bytes in total.
     Copying(u64, u64),
-    /// Its frames arrive.
+    /// The primary's frames are arriving.
     Following,
-    /// This node does not follow it, for this reason. It keeps and serves its own data.
+    /// This node does not follow the primary, for this reason, but keeps and serves its own data.
     Refused(String),
     /// This node does not follow the primary, which has another data set. Nothing is forwarded to it.
     OtherData(String),
@@ -83,9 +83,9 @@ pub enum HandOver {
 pub enum Order {
     /// There is no primary to follow.
     Idle,
-    /// Follow this one.
+    /// Follow this primary.
     Follow(Address),
-    /// Ask it to hand over.
+    /// Ask this primary to hand over.
     TakeOver(Address),
     /// This node was promoted: inform its old primary, if there is one.
     Lead(Option<Address>),
@@ -162,8 +162,8 @@ impl Replication {
         !self.alternatives.lock().is_empty()
     }
 
-    /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. It sends
-    /// its frames without being asked.
+    /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. The primary
+    /// sends its frames without being asked.
     pub fn elected(&self, primary: Option<Advertised>) {
         *self.upstream() = primary.map(|Advertised { http, resp }| Upstream {
             primary: http,
@@ -185,7 +185,7 @@ impl Replication {
         self.applied.send_replace(lsn);
     }
 
-    /// Changes what is known about the primary, unless another one was chosen meanwhile.
+    /// Changes the known state of the primary, unless another one was chosen meanwhile.
     pub fn report(&self, primary: &Address, change: impl FnOnce(&mut Upstream)) {
         if let Some(upstream) = self.upstream().as_mut().filter(|upstream| upstream.primary == *primary) {
             change(upstream);

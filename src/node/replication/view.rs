@@ -25,16 +25,16 @@ pub(crate) struct Trouble {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
-    /// They wait for a long write that is still making progress.
+    /// Writes wait for a long write that is still making progress.
     Transfer,
     /// The disks are full. Reads and deletes work, as on a single node.
     Full,
-    /// Nothing commits. Also any cause of a later release.
+    /// Nothing commits. Also stands for any cause that only a later release knows.
     #[serde(other)]
     Outage,
 }
 
-/// What a member knows about its set, beside the [`ReplicaSet`](super::ReplicaSet). Empty on other nodes.
+/// A member's view of its set, in addition to the [`ReplicaSet`](super::ReplicaSet). Empty on other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SetView {
     /// The name of this member.
@@ -49,7 +49,7 @@ pub(crate) struct SetView {
     pub relies_on_source: bool,
     /// This member cannot apply writes, or has been behind for seconds.
     pub is_stalled: bool,
-    /// Why clients should use another node. It has lasted longer than a failover.
+    /// Why clients should use another node. The cause has lasted longer than a failover.
     pub unready: Option<String>,
     /// The members that answer, but cannot do their part.
     pub broken: BTreeSet<u64>,
@@ -63,10 +63,10 @@ pub(crate) struct SetView {
     pub settings: Option<(Status, String)>,
     /// The health check of the zones, if the set has any.
     pub zones: Option<(Status, String)>,
-    /// What is wrong with the disk of this member.
+    /// The problem with this member's disk, if there is one.
     pub disk: Option<String>,
     pub disk_delay: Duration,
-    /// A quorum's clocks have at least the first skew against this one, and a quorum's at most the second.
+    /// Bounds on the skew against this clock: one quorum has at least the first, and one quorum at most the second.
     pub quorum_skews: Option<[Skew; 2]>,
 }
 

@@ -11,21 +11,21 @@ pub(crate) enum Severity {
     Ok,
     /// A risk that was configured.
     Note,
-    /// It needs attention today.
+    /// The problem needs attention today.
     Warn,
-    /// It needs attention now.
+    /// The problem needs attention now.
     Bad,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Finding {
     pub level: Severity,
-    /// It has no value that changes all the time, because the log and a screen reader announce each new sentence.
+    /// The statement. Must hold no value that keeps changing, because the log and a screen reader announce each new sentence.
     pub sentence: String,
     pub reason: Option<String>,
-    /// What the operator should do.
+    /// The operator's next step.
     pub next: Option<String>,
-    /// A command for that. `THIS-NODE` stands for the URL of this node.
+    /// A command for the next step. `THIS-NODE` stands for the URL of this node.
     pub run: Option<String>,
 }
 

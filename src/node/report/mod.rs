@@ -10,9 +10,9 @@ pub(crate) mod sizing;
 pub enum Status {
     /// Everything works.
     Ok,
-    /// It works, but needs the attention of an operator.
+    /// The node or part works, but needs the attention of an operator.
     Warn,
-    /// It does not work.
+    /// The node or part does not work.
     Fail,
 }
 

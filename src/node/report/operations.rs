@@ -42,7 +42,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Its name in JSON.
+    /// The name of the kind in JSON.
     pub fn name(self) -> String {
         serde_json::json!(self).as_str().expect("it is a name").to_owned()
     }
@@ -55,17 +55,17 @@ pub(crate) struct Operation {
     pub kind: Kind,
     /// A phrase such as "replacing cache2 with cache5".
     pub description: String,
-    /// The name of the node that drives it.
+    /// The name of the node that drives the operation.
     pub node: String,
     pub bytes_done: u64,
-    /// An estimate, if there is one.
+    /// The estimated remaining bytes, if known.
     pub bytes_left: Option<u64>,
-    /// The time since its last progress.
+    /// The time since the last progress.
     pub idle_ms: u64,
     pub stalled: bool,
-    /// Why it cannot continue.
+    /// Why the operation cannot continue.
     pub problem: Option<String>,
-    /// The arguments of the command that ends it, as in [`Finding::run`].
+    /// The arguments of the command that ends the operation, as in [`Finding::run`].
     pub remedy: Option<String>,
 }
 

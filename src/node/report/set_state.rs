@@ -1,4 +1,4 @@
-//! What a node says about its replica set, and the last such answers of other sets.
+//! The state that a node reports for its replica set, and the last such reports of other sets.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{
     sizing::Sizing,
 };
 use crate::placement::zone_policy::ZoneState;
-/// Where a write is at least when it is acknowledged, the weakest first.
+/// The minimum durability of an acknowledged write, the weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Guarantee {
@@ -32,12 +32,12 @@ pub(crate) enum Guarantee {
 }
 
 impl Guarantee {
-    /// Its name in JSON.
+    /// The name of the guarantee in JSON.
     pub fn name(self) -> String {
         serde_json::json!(self).as_str().expect("it is a name").to_owned()
     }
 
-    /// What it may lose. `has_copies`: the operator has reason to expect more than one disk.
+    /// Describes what this guarantee may lose. `has_copies`: the operator has reason to expect more than one disk.
     pub fn risk(self, has_copies: bool) -> Option<Finding> {
         let (sentence, next) = match self {
             Guarantee::Unknown => (
@@ -66,7 +66,7 @@ impl Guarantee {
     }
 }
 
-/// What a node says about its set. Unknown fields are ignored, and missing ones claim nothing.
+/// The state that a node reports for its set. Unknown fields are ignored, and missing ones claim nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SetState {
@@ -75,7 +75,7 @@ pub(crate) struct SetState {
     pub guarantee: Guarantee,
     pub survives_failures: usize,
     pub findings: Vec<Finding>,
-    /// The node that says this is the primary.
+    /// The reporting node is the primary.
     pub is_primary: bool,
     pub memory: Memory,
     pub format_version: u16,

@@ -9,10 +9,10 @@ use crate::placement::autoscale::{Advice, Load};
 #[serde(default)]
 pub(crate) struct Sizing {
     pub load: Load,
-    /// Only the first set has the rest.
+    /// Only the first set reports this field and the following ones.
     pub advice: Option<Advice>,
     pub is_automatic: bool,
-    /// The wanted nodes by the map of this epoch.
+    /// The number of wanted nodes, according to the map of `epoch`.
     pub wanted_nodes: usize,
     pub epoch: u64,
     pub set_size: usize,

@@ -1,5 +1,5 @@
-//! What a set takes from its cluster when it joins, before it has a slot. Otherwise a key that moves there could be evicted,
-//! go unreported, or lose its functions.
+//! The settings and functions that a set inherits from its cluster when it joins, before it has a slot. Otherwise a key that
+//! moves there could be evicted, go unreported, or lose its functions.
 
 use std::collections::BTreeSet;
 
@@ -22,13 +22,13 @@ use crate::node::{
 pub(crate) struct Inheritance {
     eviction: String,
     notifications: String,
-    /// As the configuration of a data set stores them.
+    /// The functions, encoded as in the configuration of a data set.
     functions: Option<String>,
     format: u16,
 }
 
 impl LiveSettings {
-    /// What this set, the first, passes on.
+    /// The inheritance that this set, the first, passes on.
     pub fn inheritance(&self) -> Result<Inheritance> {
         let (eviction, notifications) =
             (self.storage.policy().name().to_owned(), self.notifications().borrow().clone());
@@ -94,7 +94,7 @@ impl LiveSettings {
         self.log.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await
     }
 
-    /// At the startup or the promotion of a set of one node. The engine has taken the eviction policy already.
+    /// Applies inherited settings at the startup or promotion of a set of one node. The engine has the eviction policy already.
     pub fn resume_inherited(&self) {
         if let Some(letters) = self.stored_settings().notifications.filter(|_| self.has_joined()) {
             self.set_notifications(letters);

@@ -33,7 +33,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Whether it changes nothing.
+    /// Whether the request changes nothing.
     pub fn is_empty(&self) -> bool {
         *self == Change::default()
     }
@@ -100,7 +100,7 @@ impl LiveSettings {
         }
         let Change { eviction, max_bytes, fsync_interval, rate_limit, log_level } = change;
         if let Some(interval) = fsync_interval {
-            // First, because it can be refused.
+            // Applied first, because it can be refused.
             self.storage.engine.set_fsync_interval(interval).map_err(Error::from_engine)?;
         }
         let eviction = eviction.map(|eviction| Policy { eviction, scope });
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_wrong_value_and_nothing_changes() {
+    async fn one_invalid_value_rejects_the_whole_change() {
         let live = LiveSettings::simulated();
         let right = Change {
             eviction: Some(Eviction::Lru),
@@ -190,7 +190,7 @@ mod tests {
             Change { max_bytes: Some(1), ..right.clone() },
             Change { log_level: Some("loud".into()), ..right.clone() },
             Change { eviction: Some(Eviction::Custom), ..right.clone() },
-            // This one syncs before it acknowledges.
+            // This node syncs before it acknowledges.
             Change { fsync_interval: Some(Duration::from_millis(50)), ..right.clone() },
         ] {
             live.change(wrong, "a test").await.unwrap_err();

@@ -18,12 +18,12 @@ use crate::{
     },
     sync::MutexGuard,
 };
-/// The answer of the primary to a change.
+/// The primary's answer to a change.
 pub(crate) type Changed<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
 /// Reaches the primary of the replica set.
 pub(crate) trait ChangeSet: Send + Sync {
-    /// Stores a change, and returns when this node has it. While a member runs a release that could not read it, this node holds it.
+    /// Stores a change, and returns when this node has it. While a member's release cannot read the change, only this node holds it.
     fn change(&self, change: Values, by: Option<Caller>) -> Changed<'_>;
 
     /// The values that the members' flags have in common.
@@ -36,7 +36,7 @@ impl LiveSettings {
         self.set.get_or_init(|| set);
     }
 
-    /// Changes settings of the whole set. False: this node is in none.
+    /// Changes settings of the whole set. Returns false if this node is in no set.
     pub(in crate::node) async fn change_set(&self, change: Values, by: Option<Caller>) -> Result<bool> {
         match self.set.get().and_then(Weak::upgrade) {
             Some(set) if change != Values::default() => set.change(change, by).await.map(|()| true),
@@ -65,7 +65,7 @@ impl LiveSettings {
         Values { eviction: flags.eviction.filter(|_| is_explicit), ..flags }
     }
 
-    /// Takes flags that were read again.
+    /// Adopts flags that were read again.
     pub fn change_flags(&self, change: Values) {
         let mut flags = self.flags.lock();
         *flags = change.or(flags.clone());

@@ -94,7 +94,7 @@ impl HealthMonitor {
     pub async fn watch_disk(self: Arc<Self>) {
         loop {
             sleep(CHECK_DISK_EVERY).await;
-            // It requests no sync that the mode would not make.
+            // Requests no sync that the fsync mode would not make.
             let level = if self.storage.commit_level() == Level::Disk { Level::Disk } else { Level::Os };
             let mut written = pin!(self.log.wait_for(AckBarrier::new(self.storage.stats().appended, level)));
             if timeout(HUNG_AFTER, &mut written).await.is_err() {
@@ -115,7 +115,7 @@ impl HealthMonitor {
         }
     }
 
-    /// Warns when those entries take nine tenths of the limit.
+    /// Warns when unevictable entries take nine tenths of the limit.
     fn memory_check(&self, stats: &Stats) -> Option<Check> {
         let max = stats.max_bytes?;
         let is_much = |bytes: &u64| *bytes > max / 10 * 9;

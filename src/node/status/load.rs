@@ -12,7 +12,7 @@ use super::HealthMonitor;
 use crate::placement::autoscale::{Curve, Fill, Load};
 /// With fewer sampled reads, a prediction is wrong by more than a point.
 const SAMPLES_MIN: u64 = 2000;
-/// A prediction looks back at most this far for them.
+/// A prediction looks back at most this far for samples.
 const HISTORY_MAX: Duration = Duration::from_hours(1);
 /// The size of the largest slot is estimated from this many keys.
 const SLOT_SAMPLE: usize = 4096;
@@ -20,7 +20,7 @@ const SLOT_SAMPLE: usize = 4096;
 /// The recent predictions of a primary.
 #[derive(Debug, Default)]
 pub(crate) struct LoadHistory {
-    /// The slots, the limit and the policy that they hold for.
+    /// The slots, the limit and the policy that the predictions are valid for.
     of: Option<(usize, Option<u64>, Eviction)>,
     predictions: VecDeque<(Duration, Prediction)>,
 }

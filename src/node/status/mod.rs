@@ -39,7 +39,7 @@ pub(crate) struct HealthMonitor {
     closing: AtomicBool,
     is_disk_hung: AtomicBool,
     certificate_expiry: OnceLock<Box<dyn Fn() -> Option<u64> + Send + Sync>>,
-    /// `None` until it is read from its file.
+    /// The time of the last backup. `None` until it is read from its file.
     last_backup: Mutex<Option<Option<UnixMillis>>>,
     dump_failure: Mutex<Option<String>>,
 }

@@ -1,8 +1,8 @@
 //! The one verdict on the whole cluster, as this node sees it. `/health`, `cluster status`, the metrics, the log and the dashboard
 //! only render it.
 //!
-//! It combines the state of this node's own set (`set_state`), the states that the other sets report (`cluster::survey`), and the
-//! health checks of this node.
+//! The verdict combines the state of this node's own set (`set_state`), the states that the other sets report
+//! (`cluster::survey`), and the health checks of this node.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -28,14 +28,14 @@ const LOG_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Verdict {
     /// The level of the first finding.
     pub level: Severity,
-    /// Every slot has a node that serves reads. They may be stale while its set cannot write.
+    /// Every slot has a node that serves reads. Reads may be stale while its set cannot write.
     pub reads: bool,
     pub writes: bool,
-    /// The weakest of all sets.
+    /// The weakest guarantee of all sets.
     pub guarantee: Guarantee,
     /// How many more nodes may fail, whichever they are, before some key cannot be written.
     pub survives_failures: usize,
-    /// The worst first, and never empty.
+    /// The findings, worst first. Never empty.
     pub findings: Vec<Finding>,
 }
 
@@ -104,7 +104,7 @@ impl HealthMonitor {
         Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
     }
 
-    /// For a set that has no slots yet, and cannot take them.
+    /// The finding for a set that has no slots yet, and cannot take them.
     fn of_new_set(&self) -> Option<Finding> {
         let (placement, answers) = (self.topology.placement()?, self.topology.survey.answers());
         let mut new = placement.map.sets.iter().filter(|(_, set)| set.weight > 0 && set.slots.is_empty());
@@ -156,7 +156,7 @@ impl HealthMonitor {
     }
 }
 
-/// `state`: `None` if the set was not asked yet.
+/// The finding for another set. `state` is `None` if the set was not asked yet.
 fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
     let Some(state) = state else {
         return Some(Finding::new(Warn, format!("The state of replica set {number} is not known yet.")));
@@ -170,7 +170,7 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
         Warn => format!("Safe, but replica set {number} has a problem."),
         _ => return None,
     };
-    // Its command would be for a node of that set.
+    // The finding's command would be for a node of that set.
     Some(Finding {
         level: worst.level,
         sentence,
@@ -184,7 +184,7 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
     })
 }
 
-/// For a failed health check that no other finding covers.
+/// The finding for a failed health check that no other finding covers.
 fn of_check(name: &str, status: Status, text: &str) -> Finding {
     match name {
         "serving" => Finding::new(Note, "The server is shutting down. It completes its writes first."),

@@ -1,6 +1,6 @@
 //! Notices a serving thread that answers none of its clients.
 //!
-//! It counts missed checks instead of time, so a pause of the whole process is no stuck thread.
+//! The watchdog counts missed checks instead of time, so a pause of the whole process does not look like a stuck thread.
 
 use std::{
     sync::{
@@ -16,16 +16,16 @@ use super::HealthMonitor;
 use crate::sync::{Mutex, MutexGuard};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A thread may be busy for this long, or for as long as a script may run …
+/// A thread may be busy for this long, or for as long as a script may run.
 const BUSY_MIN: Duration = Duration::from_secs(5);
-/// … and miss this many more checks, because it may have been just about to answer.
+/// A busy thread may miss this many more checks, because it may have been just about to answer.
 const MARGIN: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Watchdog {
     /// The name of each serving thread, and the checks that it has missed.
     threads: Mutex<Vec<(String, Weak<AtomicU32>)>>,
-    /// In seconds.
+    /// How long a script may run, in seconds.
     script_time: AtomicU64,
 }
 
@@ -36,7 +36,7 @@ impl Watchdog {
 }
 
 impl HealthMonitor {
-    /// Shows that the current thread serves, for as long as it is polled.
+    /// Signals that the current thread is alive, for as long as this future is polled.
     pub async fn feed_watchdog(&self) {
         let (name, missed) =
             (std::thread::current().name().unwrap_or_default().to_owned(), Arc::new(AtomicU32::new(0)));
@@ -47,7 +47,7 @@ impl HealthMonitor {
         }
     }
 
-    /// Checks the serving threads, from another one. Never returns.
+    /// Checks the serving threads, from another thread. Never returns.
     pub async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
         self.allow_busy_threads(script_time);
         loop {
@@ -58,7 +58,7 @@ impl HealthMonitor {
         }
     }
 
-    /// A thread that runs a script for this long is not stuck.
+    /// Sets how long a thread may run a script without counting as stuck.
     pub fn allow_busy_threads(&self, script_time: Duration) {
         self.watchdog.script_time.store(script_time.as_secs(), Ordering::Relaxed);
     }

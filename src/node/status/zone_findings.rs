@@ -37,7 +37,7 @@ impl HealthMonitor {
             Finding::new(Warn, format!("Safe, but replica set {number} does not have the zone setting yet."))
                 .next("If this lasts, repeat `cluster zones`, which names the reason.")
         });
-        // Sets of one zone each are no attempt to survive the loss of one.
+        // If each set has only one zone, the cluster is not meant to survive the loss of a zone.
         let spans_zones = sets.values().any(|set| set.by_zone().len() > 1);
         let narrow = sets.iter().filter(|_| spans_zones).filter_map(|(number, set)| {
             let sentence = format!("Replica set {number} has no member in zone {}.", set.lacking(&all)?);

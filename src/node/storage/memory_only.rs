@@ -1,6 +1,6 @@
 //! A member of a replica set without a disk.
 //!
-//! Its engine is that of any member, over a file system in memory: others copy its snapshot and its log, and it reloads them after
+//! Such a member runs the usual engine over a file system in memory: others copy its snapshot and its log, and it reloads them after
 //! losing the lead. To clients and operators it is a node that keeps nothing.
 
 use std::sync::Arc;

@@ -60,7 +60,7 @@ impl Storage {
         self.clock.monotonic()
     }
 
-    /// The settings at the start.
+    /// The settings at startup.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }

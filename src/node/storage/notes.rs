@@ -1,4 +1,4 @@
-//! Short texts that belong to one node. They are hidden files in `exports`, because every release ignores the files of that folder.
+//! Short texts that belong to one node. Notes are hidden files in `exports`, because every release ignores the files of that folder.
 
 use std::io::{self, Write as _};
 
@@ -11,7 +11,7 @@ use crate::node::export::NewFile;
 const LEN_MAX: u64 = 128 << 20;
 
 impl Storage {
-    /// `None` if it was never written. Blocks.
+    /// Reads a note. `None` if it was never written. Blocks.
     pub fn read_note(&self, name: &str) -> io::Result<Option<String>> {
         let file = match self.vfs.open(&self.exports.dir().join(name), OpenMode::Read) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -24,7 +24,7 @@ impl Storage {
         Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// Replaces it atomically. Blocks.
+    /// Replaces a note atomically. Blocks.
     pub fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
         let _turn = self.writing_note.lock();
         let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), name, format!("{name}.tmp"))?;

@@ -29,7 +29,7 @@ impl Policy {
     /// The name of the policy of a node without `--eviction`.
     pub const DEFAULT: &str = "s3fifo";
 
-    /// Upper and lower case are equal.
+    /// Parses the name of a policy, ignoring case.
     ///
     /// # Errors
     /// `InvalidArgument`, with the names that exist.
@@ -46,7 +46,7 @@ impl Policy {
         )
     }
 
-    /// The name that selects it.
+    /// The name that selects this policy.
     pub fn name(self) -> &'static str {
         let of_redis = OF_REDIS.iter().find(|(_, policy)| *policy == self);
         of_redis.map_or(policy_name(self.eviction), |(name, _)| name)
@@ -64,7 +64,7 @@ impl Policy {
         }
     }
 
-    /// The name of its scope.
+    /// The name of the policy's scope.
     pub fn scope_name(self) -> &'static str {
         match self.scope {
             Scope::Standard => "standard",
@@ -73,7 +73,7 @@ impl Policy {
         }
     }
 
-    /// A policy with a higher rank evicts only a part of the kinds of entries that one with a lower rank does.
+    /// Ranks the policy. A higher rank evicts only a subset of the kinds of entries that a lower rank evicts.
     pub fn caution(self) -> u8 {
         match (self.eviction, self.scope) {
             (Eviction::NoEviction, _) => 3,
@@ -87,7 +87,7 @@ impl Policy {
         Policy { eviction: engine.eviction(), scope: engine.scope() }
     }
 
-    /// Switches an engine to it. Blocks for some milliseconds per million entries.
+    /// Switches an engine to this policy. Blocks for some milliseconds per million entries.
     pub(in crate::node) fn apply(self, engine: &Engine) -> Result<()> {
         // Two changes at once must not leave the order of one with the scope of the other.
         static SWITCHING: Mutex<()> = Mutex::new(());

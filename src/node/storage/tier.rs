@@ -19,7 +19,7 @@ impl Storage {
     pub fn tier_figures(&self) -> Option<[(&'static str, u64); 10]> {
         let tier = self.tier_stats()?;
         let times = &tier.read_times;
-        // Above the last bucket, its bound is the best that is known.
+        // Above the last bucket, that bucket's bound is the best estimate.
         let p99 = times
             .quantile(0.99)
             .or_else(|| times.buckets().last().filter(|_| times.count() > 0).map(|(bound, _)| bound));

@@ -3,7 +3,7 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 use emberkeep_storage::UnixMillis;
 
-/// `2026-11-21T13:45:00.123Z`.
+/// Formats an instant like `2026-11-21T13:45:00.123Z`.
 pub fn time(at: UnixMillis) -> String {
     if at.0 == 0 {
         // The beginning of a new data set has no time.
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn instants_are_formatted_as_calendar_times() {
         for (ms, text) in [
             (0, "-                       "),
             (1, "1970-01-01T00:00:00.001Z"),
@@ -49,7 +49,7 @@ mod tests {
         ] {
             assert_eq!(time(UnixMillis(ms)), text);
         }
-        // Whatever a damaged file says.
+        // A damaged file may hold any value.
         assert!(time(UnixMillis(u64::MAX)).ends_with('Z'));
     }
 }

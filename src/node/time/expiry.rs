@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_positive_span_is_refused() {
+    fn a_ttl_that_is_not_a_positive_duration_is_refused() {
         for text in [
             "",
             "0",
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instant_must_lie_ahead() {
+    fn a_deadline_must_be_in_the_future() {
         let now = UnixMillis(1_000);
         assert_eq!(parse_expires_at("1001", now).unwrap(), EngineExpiry::At(UnixMillis(1_001)));
         for text in ["1000", "0", "-5", "x", "", "281474976710655", "99999999999999999999"] {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_beyond_the_end_of_time_is_refused() {
+    fn a_deadline_that_overflows_is_refused() {
         let now = UnixMillis(DEADLINE_MAX - 10);
         let within = |millis| resolved(EngineExpiry::In(Duration::from_millis(millis)), now);
         assert!(within(10).is_err());

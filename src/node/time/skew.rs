@@ -15,7 +15,7 @@ impl Skew {
     /// The nodes of a set or a cluster should not differ by more.
     pub(crate) const BETWEEN_NODES_MAX: Duration = Duration::from_secs(1);
 
-    /// The smallest skew that explains a reading of the other clock between two of the local one. So a slow link shows none, and
+    /// The smallest skew that explains a remote reading taken between two local ones. So a slow link shows none, and
     /// the error is at most the round trip.
     pub(crate) fn measure(asked: UnixMillis, remote: UnixMillis, answered: UnixMillis) -> Skew {
         let nearest = remote.max(asked).min(answered);
@@ -33,12 +33,12 @@ impl Skew {
         UnixMillis(local.0.saturating_add_signed(self.0))
     }
 
-    /// Its size, in either direction.
+    /// The absolute value of the skew.
     pub(crate) fn span(self) -> Duration {
         Duration::from_millis(self.0.unsigned_abs())
     }
 
-    /// For "one clock is … another".
+    /// The words that complete "one clock is … another".
     pub(crate) fn direction(self) -> &'static str {
         if self.0 > 0 { "ahead of" } else { "behind" }
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_round_trip_cannot_explain_is_a_skew() {
+    fn a_measured_skew_excludes_the_round_trip_time() {
         let of = |remote| Skew::measure(UnixMillis(5000), UnixMillis(remote), UnixMillis(8000));
         assert_eq!([3000, 4901, 6000, 8099, 8100].map(of), [-2000, 0, 0, 0, 100].map(Skew));
         assert_eq!(of(3000).to_local(UnixMillis(10)), UnixMillis(2010));

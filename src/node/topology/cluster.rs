@@ -1,7 +1,7 @@
 //! The place of this node's replica set in a cluster of several sets: the slots that it serves, and the sets that serve the
 //! others.
 //!
-//! It is in the configuration of the data set, so every node of the set has it, and it changes in the order of the log.
+//! The placement is in the configuration of the data set, so every node of the set has it, and it changes in the order of the log.
 //! [`crate::cluster`] changes it.
 
 use std::{
@@ -36,7 +36,7 @@ use crate::{
 
 /// How long a request waits while no set serves its slot. Usually this takes a few milliseconds.
 const UNDECIDED_MAX: Duration = Duration::from_secs(5);
-/// Polling interval of this wait.
+/// Polling interval of the wait for a slot's owner.
 const UNDECIDED_POLL: Duration = Duration::from_millis(1);
 /// Reported by a set with the weight 0 after all its keys have moved away.
 pub(crate) const LEFT: &str =
@@ -50,7 +50,7 @@ const REPLACED_CHECKS: u32 = 6;
 const REPLACED_POLL: Duration = Duration::from_millis(250);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
-/// How long it warns of a set that is too small. Such a set tries again within this time.
+/// How long `/health` warns of a set that is too small. Such a set tries again within this time.
 const SHORTAGE_FOR: Duration = Duration::from_secs(30);
 /// Why a detached copy refuses a key.
 pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, or was moving to one";
@@ -69,7 +69,7 @@ pub struct ClusterState {
     wishes_to_flush: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
     unreachable: RwLock<HashMap<Address, Duration>>,
-    /// As in the configuration that `placement` was read from.
+    /// Whether the set is fenced, according to the configuration that `placement` was read from.
     is_fenced: AtomicBool,
     /// See `Topology::distrust_map`.
     distrusts_map: AtomicBool,
@@ -86,9 +86,9 @@ pub use self::ClusterState as Known;
 /// A copy that stays away from other nodes.
 #[derive(Debug)]
 struct Detached {
-    /// What it is, and how to attach it.
+    /// Tells the operator what the copy is, and how to attach it.
     notice: String,
-    /// Where it listens.
+    /// Where the copy listens.
     at: Option<Advertised>,
 }
 
@@ -106,7 +106,7 @@ impl Drop for Receiving<'_> {
 /// The decisions of the first set, which apply to all sets of a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClusterMetadata {
-    /// The slots of each set. Its epoch applies to all these fields.
+    /// The slots of each set. The map's epoch applies to all these fields.
     pub map: Map,
     /// The keys of clients.
     keys: Vec<StoredKey>,
@@ -174,7 +174,7 @@ impl Topology {
         *self.cluster.placement.write() = (Lsn(u64::MAX), None);
     }
 
-    /// Makes this node a detached copy, whose [`placement`](Self::placement) names no node but itself, `at`. To be called before
+    /// Makes this node a detached copy, whose [`placement`](Self::placement) names no node but itself, `at`. Call this before
     /// clients are served.
     ///
     /// Frozen slots stay frozen: the live cluster may have completed their move, and this copy may be attached later.
@@ -228,7 +228,7 @@ impl Topology {
     }
 
     /// Fences this node alone: it began from a copy, whose map may be stale, and it may be unable to write the fence of its set.
-    /// To be called before clients are served.
+    /// Call this before clients are served.
     pub fn distrust_map(&self) {
         self.cluster.distrusts_map.store(true, Ordering::SeqCst);
     }
@@ -238,14 +238,14 @@ impl Topology {
         self.cluster.distrusts_map.load(Ordering::SeqCst)
     }
 
-    /// Ends it, because the log now has either a current map or the fence.
+    /// Ends the distrust, because the log now has either a current map or the fence.
     pub fn trust_map(&self) {
         // Reads that fence, so that no request passes between the two.
         self.placement();
         self.cluster.distrusts_map.store(false, Ordering::SeqCst);
     }
 
-    /// As of the last call of [`placement`](Self::placement).
+    /// Whether the set is fenced, as of the last call of [`placement`](Self::placement).
     pub fn is_fenced(&self) -> bool {
         self.distrusts_map() || self.cluster.is_fenced.load(Ordering::Relaxed)
     }
@@ -325,7 +325,7 @@ impl Topology {
         Receiving(self)
     }
 
-    /// Every write of a client passes it first.
+    /// The throttle that every client write passes first.
     pub fn throttle(&self) -> &Throttle {
         &self.cluster.throttle
     }
@@ -362,12 +362,12 @@ impl Topology {
         }
     }
 
-    /// The node of another set to ask: its primary, if that could be reached the last time.
+    /// Chooses the node of another set to ask: its primary, if that was reachable the last time.
     pub fn way_to(&self, nodes: &[Advertised]) -> Option<Advertised> {
         nodes.iter().min_by_key(|node| self.is_avoided(node)).cloned()
     }
 
-    /// Waits until the set that this node was the primary of has another one. Never returns for a follower. `or_silent`: also
+    /// Waits until another node replaces `primary` in its set. Never returns for a follower. `or_silent`: also
     /// until no node of that set answers.
     pub async fn until_replaced_in_set(&self, primary: &Address, or_silent: bool) {
         let number = self.placement().and_then(|placement| {
@@ -406,7 +406,7 @@ impl Topology {
         unheard.filter(|(_, set)| set.nodes.iter().all(is_silent)).map(|(number, _)| *number).collect()
     }
 
-    /// For the health checks. `None`: the node is in no cluster.
+    /// The health check of the cluster. `None`: the node is in no cluster.
     pub(in crate::node) fn cluster_check(&self) -> Option<Check> {
         if let Some(detached) = self.cluster.detached.get() {
             return Some(("detached", Status::Warn, detached.notice.clone()));

@@ -53,7 +53,7 @@ impl Greeting {
         *self.text.lock() = other.text();
     }
 
-    /// The text.
+    /// The greeting in JSON.
     pub fn text(&self) -> String {
         self.text.lock().clone()
     }
@@ -68,12 +68,12 @@ impl Greeting {
         self.callers.recent()
     }
 
-    /// Forgets that this node has asked.
+    /// Forgets that the given node has asked.
     pub(crate) fn forget(&self, node: &Address) {
         self.callers.lock().retain(|_, (caller, _)| caller.to_name() != node.to_name());
     }
 
-    /// The members that have asked in search of the others of their set. They are not spares.
+    /// The members that have asked in search of the others of their set. Such members are not spares.
     pub(crate) fn searchers(&self) -> &Callers {
         &self.searchers
     }

@@ -28,14 +28,14 @@ use crate::{
     placement::{Placement, Slots, zone_policy::ZonePolicy},
 };
 
-/// What the node that coordinates a recovery asks of a member.
+/// A step that the coordinator of a recovery asks a member to take.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RecoveryStep {
     /// Changes nothing.
     Inspect,
-    /// Ends its part in its set until it restarts, and syncs its log. The number names the attempt, and ends earlier ones.
+    /// Stops taking part in the set until a restart, and syncs the log. The number names the attempt, and ends earlier ones.
     Stop(u64),
-    /// Stores a plan, if it is still stopped for this attempt.
+    /// Stores a plan, if the member is still stopped for this attempt.
     Store(u64, Box<RecoveryPlan>),
     /// Restarts, because all survivors have stored their plans.
     Restart(u64),
@@ -51,49 +51,49 @@ pub(crate) struct Survivor {
     pub members: BTreeMap<u64, Member>,
     pub zones: BTreeMap<u64, String>,
     pub voters: BTreeSet<u64>,
-    /// The primary that it is, or hears.
+    /// The primary that this member hears, which may be itself.
     pub primary: Option<u64>,
     pub is_stopped: bool,
-    /// The base of the terms in a plan that it has not started with. The founder of that plan may have.
+    /// The term base in a plan that this member has not started with. The founder of that plan may have started with it.
     pub planned_base: u64,
-    /// Why its data cannot found a set.
+    /// Why this member's data cannot found a set.
     pub defect: Option<String>,
-    /// That defect ends by itself.
+    /// The defect is temporary, because the data is being copied or reloaded.
     pub is_loading: bool,
-    /// The end of its log, which has only committed frames.
+    /// The end of this member's log, which has only committed frames.
     pub lsn: u64,
-    /// The end of its [`Tail`], if it has one, and the Raft term of the last entry in its ledger.
+    /// The end of this member's [`Tail`], if it has one, and the Raft term of the last entry in its ledger.
     pub tail_lsn: Option<u64>,
     pub last_term: u64,
-    /// The time of its last frame, in milliseconds since 1970.
+    /// The time of this member's last frame, in milliseconds since 1970.
     pub last_write_ms: u64,
-    /// If a recovery has founded its set: the last frame that it kept.
+    /// The last frame that a recovery kept, if one has founded this member's set.
     pub founded_at: Option<u64>,
-    /// The time since it last heard a primary. `None`: not since it started.
+    /// The time since this member last heard a primary. `None`: not since it started.
     pub silence_ms: Option<u64>,
-    /// The policy and the cluster after its tail.
+    /// The policy and the cluster as of the end of the tail.
     pub policy: ZonePolicy,
     pub common: Option<ClusterMetadata>,
-    /// The epoch of the map before its tail.
+    /// The epoch of the map before the tail.
     pub committed_epoch: Option<u64>,
-    /// The slots that its last recovery gave its set, and that it has not copied yet.
+    /// The slots that this member's last recovery gave its set, and that it has not copied yet.
     pub lacking: Slots,
-    /// The nodes of its last recovery, which the map may not list.
+    /// The nodes of this member's last recovery, which the map may not list.
     pub nodes: Vec<Address>,
 }
 
 impl Survivor {
-    /// The last frame that it would found a set with.
+    /// The last frame that this member would found a set with.
     pub fn end(&self) -> u64 {
         self.tail_lsn.unwrap_or(self.lsn)
     }
 
-    /// The base of the terms of its set, which each recovery raises.
+    /// The term base of this member's set, which each recovery raises.
     pub fn base(&self) -> u64 {
         self.members.values().map(|member| member.base).max().unwrap_or_default()
     }
 
-    /// The addresses of all nodes that it knows.
+    /// The addresses of all nodes that this member knows.
     pub fn named(&self) -> Vec<Address> {
         let listed =
             self.common.iter().flat_map(|common| common.map.sets.values()).flat_map(|set| &set.nodes);
@@ -143,7 +143,8 @@ impl Topology {
         Ok(Survivor { policy, common: ClusterMetadata::of(document), committed_epoch, ..Survivor::default() })
     }
 
-    /// Step 3, if it is due on the member with this id. Later writes follow it in the log, so it need not wait.
+    /// Runs step 3 of the recovery, if it is due on the member with this id. Later writes follow it in the log, so it need not
+    /// wait.
     ///
     /// # Errors
     /// The errors of a write.

@@ -31,7 +31,7 @@ use crate::node::{
 pub const TWO_ARE_NO_SET: &str = "a replica set needs at least three nodes: with two, the failure of one would stop the other; start the \
                                   second one with --replica-of the first";
 
-/// The most replicas that a primary asks after a restart.
+/// The maximum number of replicas that a primary asks after a restart.
 const REPLICAS_MAX: usize = 16;
 /// Maximum length of the file. A longer one is invalid.
 const FILE_LEN_MAX: u64 = 16 << 10;
@@ -39,9 +39,9 @@ const FILE_LEN_MAX: u64 = 16 << 10;
 /// The operator's decision about the role of a data directory, and the replicas to ask after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// It is a replica of this node.
+    /// The primary that this directory is a replica of.
     pub follows: Option<Address>,
-    /// It was promoted, and this node was its primary.
+    /// The former primary, if this directory was promoted.
     pub left: Option<Address>,
     /// The old primary knows of the promotion, and takes no more writes.
     #[serde(default)]
@@ -49,7 +49,7 @@ pub struct Decision {
     /// The nodes that have followed this one, the latest last. One of them may be promoted while this node is down.
     #[serde(default)]
     pub replicas: Vec<Address>,
-    /// It is a member of a replica set, or will become one.
+    /// Set if this directory is a member of a replica set, or will become one.
     #[serde(default)]
     pub membership: Option<Membership>,
 }
@@ -64,7 +64,7 @@ pub struct Membership {
     /// An operator has given up that set, and this directory is being made independent of it.
     #[serde(default)]
     pub is_given_up: bool,
-    /// It has had a ledger, with votes and the latest writes. Without its ledger, this member must not start.
+    /// The directory has had a ledger, with votes and the latest writes. Without its ledger, this member must not start.
     #[serde(default)]
     pub has_ledger: bool,
 }
@@ -78,7 +78,7 @@ pub struct Formed {
     pub founder: u64,
 }
 
-/// What the members of a replica set know about each other.
+/// The description of a member that the others in its replica set know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The name that the operator gave.
@@ -98,7 +98,7 @@ pub struct Promotion {
     pub position: Position,
     /// The old primary has handed over: nothing is lost.
     pub is_handed_over: bool,
-    /// If not: how long ago this node was last up to date. `None`: not since the start.
+    /// Without a handover: how long ago this node was last up to date. `None`: not since the start.
     pub behind: Option<Duration>,
 }
 
@@ -212,7 +212,7 @@ impl Topology {
         Decision { replicas, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())
     }
 
-    /// Records that a node follows this one. It is asked after a restart, because it may have been promoted meanwhile.
+    /// Records that a node follows this one. The replica is asked after a restart, because it may have been promoted meanwhile.
     ///
     /// # Errors
     /// `Io`.
@@ -263,15 +263,15 @@ impl Topology {
         self.log.replication.note_rival(self.storage.monotonic(), why);
     }
 
-    /// To be called after a start as a primary: the old primary may not know of the promotion yet, and may still take writes.
+    /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
         let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
         self.log.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
         Ok(())
     }
 
-    /// Records that the old primary takes no more writes. It is then not informed again after a restart: another node may have
-    /// its address by then.
+    /// Records that the old primary takes no more writes. The old primary is then not informed again after a restart: another
+    /// node may have its address by then.
     ///
     /// # Errors
     /// `Io`.
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_that_was_left_is_told_after_restarts_until_it_knows() {
+    fn the_old_primary_is_notified_after_each_restart_until_it_confirms() {
         let disk = SimDisk::new();
         let order_after_start = || Node::simulated_on(&disk).replication().orders().borrow().clone();
         assert_eq!(order_after_start(), Order::Lead(None));
@@ -460,7 +460,7 @@ mod tests {
 
     /// The role was written after the promotion: without it, a restart made a replica of the only primary.
     #[tokio::test]
-    async fn a_node_becomes_a_primary_only_after_that_is_written_down() {
+    async fn a_node_becomes_a_primary_only_after_its_role_is_stored() {
         let disk = SimDisk::new();
         let node = Arc::new(Node::simulated_on(&disk));
         node.hand_over("a:1".parse().unwrap()).unwrap();

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// Older figures are those of a primary that has gone.
+/// Older figures come from a primary that has gone.
 const FRESH_FOR: Duration = Duration::from_secs(10);
 
 impl Topology {
@@ -64,7 +64,7 @@ impl Topology {
         Some(if is_ahead { self.nodes_for(&sizing) } else { sizing.wanted_nodes })
     }
 
-    /// The wanted nodes by the map of this node: never fewer than that lists.
+    /// The number of wanted nodes by this node's map: never fewer than the map lists.
     pub fn nodes_for(&self, sizing: &Sizing) -> usize {
         let advised = sizing.advice.as_ref().filter(|_| !sizing.is_automatic).map_or(1, |advice| advice.sets);
         let sets = advised.max(self.scaling().wanted);

@@ -8,7 +8,7 @@ use crate::node::report::set_state::SetState;
 const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
 
 impl Topology {
-    /// The other sets that own slots. `None`: it was not asked yet.
+    /// The other sets that own slots. `None`: the set was not asked yet.
     pub fn other_sets(&self) -> Vec<(u16, Option<SetState>)> {
         let Some(placement) =
             self.placement().filter(|placement| !placement.is_awaited() && !self.is_detached())

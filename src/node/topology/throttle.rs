@@ -1,6 +1,7 @@
 //! Slows the writers of slots that move to another set. `cluster::pace` chooses the rate.
 //!
-//! It is a token bucket with a queue. A write passes when those before it are paid for, so no write is too large for the bucket.
+//! The throttle is a token bucket with a queue. A write passes when those before it are paid for, so no write is too large for
+//! the bucket.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -14,7 +15,7 @@ use crate::{
     sync::{Mutex, MutexGuard},
 };
 
-/// What a write costs beyond the bytes of its request.
+/// The cost of a write beyond the bytes of its request.
 const OVERHEAD: usize = 64;
 /// How often the first write of the queue checks the bucket, whose rate may change.
 const POLL: Duration = Duration::from_millis(2);
@@ -25,7 +26,7 @@ const DELAY_SECS_MAX: f64 = 4.0;
 
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
-    /// Spares the lock while no slots move.
+    /// Avoids the lock while no slots move.
     is_on: AtomicBool,
     bucket: Mutex<Option<Bucket>>,
     /// Serves the waiting writes in their order.
@@ -36,7 +37,7 @@ pub(crate) struct Throttle {
 struct Bucket {
     slots: Slots,
     admitted: u64,
-    /// In bytes per second. `None`: writes are only counted.
+    /// The rate in bytes per second. `None`: writes are only counted.
     rate: Option<f64>,
     tokens: f64,
     filled_at: Instant,

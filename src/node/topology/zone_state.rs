@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// What the cluster asks of this node's replica set.
+/// The calls that the cluster makes to this node's replica set.
 pub(crate) trait ZonedSet: Send + Sync {
     /// Waits until most members of each zone without votes have synced all that this primary has committed. Returns those zones.
     fn sync_remote(&self, within: Duration) -> BoxFuture<'_, Result<BTreeSet<String>>>;
@@ -141,7 +141,7 @@ impl Topology {
         self.zones.set.get_or_init(|| set);
     }
 
-    /// `None` outside a replica set.
+    /// The replica set of this node, or `None` outside one.
     pub fn zoned_set(&self) -> Option<Arc<dyn ZonedSet>> {
         self.zones.set.get()?.upgrade()
     }
@@ -150,7 +150,7 @@ impl Topology {
         self.zones.superseded.get_or_init(|| ());
     }
 
-    /// Whether its replica set was recovered without it.
+    /// Whether this node's replica set was recovered without it.
     pub fn is_superseded(&self) -> bool {
         self.zones.superseded.get().is_some()
     }

@@ -12,7 +12,7 @@ use super::per_thread::PerThread;
 /// Different commands that can share one reading of the clock.
 const TALLY_LEN: usize = 8;
 
-/// Counted since the start, or since `CONFIG RESETSTAT`.
+/// The counts since startup, or since `CONFIG RESETSTAT`.
 #[derive(Debug)]
 pub struct Counters {
     /// Connections that were accepted.
@@ -31,9 +31,9 @@ pub struct Counters {
     pub unknown_scripts: AtomicU64,
     /// Connections that were closed because they did not take their replies.
     pub slow_readers: AtomicU64,
-    /// Connections that are open: no reset changes it.
+    /// Connections that are open. A reset does not change this.
     pub connected: AtomicU64,
-    /// Each command by itself.
+    /// The counters of each command.
     pub by_command: Commands,
 }
 
@@ -89,12 +89,12 @@ struct Counts {
     rejected: AtomicU64,
 }
 
-/// What was counted for a command.
+/// The counts of one command.
 #[derive(Clone, Debug)]
 pub struct Command {
-    /// In lower case.
+    /// The name, in lower case.
     pub name: &'static str,
-    /// How often it was called.
+    /// How often the command was called.
     pub calls: u64,
     /// How often the reply was an error, including calls that were refused before the command ran.
     pub errors: u64,
@@ -142,7 +142,7 @@ impl Commands {
         self.counts.own()[command].rejected.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of those.
+    /// The number of calls of this command that were refused before it ran.
     pub(crate) fn rejected(&self, name: &str) -> u64 {
         let copies = self
             .names

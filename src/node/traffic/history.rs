@@ -1,6 +1,6 @@
 //! Statistics for each second of the last 15 minutes.
 //!
-//! The dashboard shows them without an external monitoring system. They are lost when the process ends.
+//! The dashboard shows them without an external monitoring system. The samples are lost when the process ends.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -39,7 +39,7 @@ pub struct History(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     samples: VecDeque<Sample>,
-    /// When the last one was taken.
+    /// When the last sample was taken.
     end: Option<UnixMillis>,
     before: Option<Totals>,
 }
@@ -113,7 +113,7 @@ impl Node {
             }
         };
         let endpoints = traffic.http().map(super::Requests::report).unwrap_or_default();
-        // Without the requests of dashboards.
+        // Leaves out the requests of dashboards.
         for endpoint in endpoints.into_iter().filter(|report| report.endpoint.is_data) {
             let failed =
                 endpoint.statuses.iter().filter(|(class, _)| *class == "5xx").map(|(_, count)| count).sum();
@@ -133,7 +133,7 @@ mod tests {
     use crate::node::traffic::Endpoint;
 
     #[test]
-    fn a_sample_has_what_happened_since_the_one_before() {
+    fn a_sample_counts_the_events_since_the_previous_sample() {
         let node = Node::simulated();
         let requests =
             node.traffic().serve_http(|| vec![Endpoint { method: "GET", path: "/a", is_data: true }]);

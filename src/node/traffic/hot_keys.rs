@@ -12,7 +12,7 @@ use crate::sync::{Mutex, MutexGuard};
 const COUNTERS: usize = 500;
 /// The counters restart after this time. Those of the previous window are kept for one more window.
 const WINDOW: Duration = Duration::from_secs(10);
-/// A key with this part of the reads of a window is hot.
+/// A key with this share of the reads of a window is hot.
 const HOT_SHARE: f64 = 0.02;
 /// A smaller sample is too inaccurate.
 const READS_MIN: u64 = 100;
@@ -33,13 +33,13 @@ struct Counts {
 /// A key that is read often.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HotKey {
-    /// Its database.
+    /// The database of the key.
     pub namespace: u16,
     /// The key.
     pub key: Vec<u8>,
-    /// Its part of all reads, from 0 to 1.
+    /// The key's share of all reads, from 0 to 1.
     pub share: f64,
-    /// The true part in the sample is lower by at most this.
+    /// The true share in the sample is lower by at most this.
     pub error: f64,
 }
 
@@ -151,7 +151,7 @@ mod tests {
             assert!(key.error <= 1.0 / COUNTERS as f64, "{key:?}");
         }
         assert!(hot.is_hot(0, b"often", now) && !hot.is_hot(0, &2u32.to_le_bytes(), now));
-        // It is hot for one more window, and then forgotten.
+        // The key is hot for one more window, and then forgotten.
         assert!(hot.is_hot(0, b"often", now + WINDOW));
         assert!(!hot.is_hot(0, b"often", now + 3 * WINDOW));
         assert_eq!(hot.list(now + 3 * WINDOW).0, []);

@@ -34,7 +34,7 @@ impl<T> PerThread<T> {
         copy.get_or_init(|| (0..self.rows).map(|_| (self.new_row)()).collect())
     }
 
-    /// One row of all threads that have counted.
+    /// The copies of one row, from all threads that have counted.
     pub fn row(&self, number: usize) -> impl Iterator<Item = &T> {
         self.copies.iter().filter_map(move |copy| copy.get()?.get(number))
     }

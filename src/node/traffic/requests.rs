@@ -19,11 +19,11 @@ const CLASSES: usize = 5;
 /// An endpoint by which requests are counted. Both fields come from the table of routes, never from a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// `GET`, …
+    /// The HTTP method, such as `GET`.
     pub method: &'static str,
-    /// With parameters in braces.
+    /// The path, with parameters in braces.
     pub path: &'static str,
-    /// It reads or writes entries. Others report on the server or change it.
+    /// The endpoint reads or writes entries. Others report on the server or change it.
     pub is_data: bool,
 }
 
@@ -42,7 +42,7 @@ struct Counts {
     errors: [AtomicU64; Code::EVERY.len()],
 }
 
-/// What was counted for an endpoint.
+/// The counts of one endpoint.
 #[derive(Clone, Debug)]
 pub struct EndpointReport {
     /// The endpoint.
@@ -86,7 +86,7 @@ impl Requests {
         self.connected.load(Ordering::Relaxed)
     }
 
-    /// Counts a request to the endpoint with this place in the list.
+    /// Counts a request to the endpoint with this index in the list.
     pub fn add(&self, endpoint: usize, status: u16, error: Option<Code>, took: Duration) {
         let counts = &self.counts.own()[endpoint];
         counts.times.add_time(took);
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_threads_have_counted_is_one_number() {
+    fn the_counts_of_several_threads_are_summed() {
         let endpoints = ["/a", "/b"].map(|path| Endpoint { method: "GET", path, is_data: true });
         let requests = Requests::new(endpoints.to_vec());
         std::thread::scope(|scope| {

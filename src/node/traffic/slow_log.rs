@@ -1,6 +1,6 @@
 //! The last slow commands, for `SLOWLOG`, and the last slow requests over HTTP.
 //!
-//! They are also written to the log of the server, without their keys and values, and at most one per second.
+//! Entries are also written to the log of the server, without their keys and values, and at most one per second.
 
 use std::{
     collections::VecDeque,
@@ -23,9 +23,9 @@ pub struct SlowLog {
     next_id: AtomicU64,
     /// The threshold for slow commands in microseconds. Negative: off.
     pub from_micros: AtomicI64,
-    /// Entries that are kept.
+    /// The maximum number of entries.
     pub len_max: AtomicUsize,
-    /// When the last one was written to the log of the server, in seconds since 1970.
+    /// When the last entry was written to the log of the server, in seconds since 1970.
     logged_at: AtomicU64,
     /// The number of slow commands since then.
     unlogged: AtomicU64,
@@ -51,7 +51,7 @@ pub struct Slow {
     pub id: u64,
     /// Seconds since 1970.
     pub at_secs: u64,
-    /// How long it took.
+    /// The run time in microseconds.
     pub micros: u64,
     /// Long arguments and long lists of them are shortened.
     pub args: Vec<Vec<u8>>,
@@ -120,7 +120,7 @@ impl SlowLog {
         tracing::info!(command, micros, %client, client_name, not_logged, "slow command");
     }
 
-    /// The newest first.
+    /// Returns up to `count` entries, the newest first.
     pub fn newest(&self, count: usize) -> Vec<Slow> {
         self.lock().iter().take(count).cloned().collect()
     }

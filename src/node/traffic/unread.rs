@@ -1,4 +1,4 @@
-//! One memory budget for all clients that do not read their replies, on all ports. Beyond it, the one that holds the most is
+//! One memory budget for all clients that do not read their replies, on all ports. Beyond it, the client that holds the most is
 //! disconnected.
 
 use std::{collections::HashMap, fmt, net::SocketAddr, sync::Arc};
@@ -10,7 +10,7 @@ pub(crate) const UNREAD_MAX: usize = 512 << 20;
 
 /// A connection with unread replies.
 pub(crate) trait SlowReader: fmt::Debug + Send + Sync {
-    /// Its address, and the name that it has given itself.
+    /// The client's address, and the name that it has given itself.
     fn identity(&self) -> (SocketAddr, String);
     /// Whether all others are disconnected first.
     fn is_spared(&self) -> bool {
@@ -24,7 +24,7 @@ pub(crate) struct Unread(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// By their addresses in memory.
+    /// The readers and their unread bytes, by their addresses in memory.
     readers: HashMap<usize, (Arc<dyn SlowReader>, usize)>,
     bytes: usize,
     bytes_max: Option<usize>,

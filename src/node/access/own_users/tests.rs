@@ -137,7 +137,7 @@ fn before_format_4_a_node_that_has_missed_two_edits_warns_if_it_starts_with_the_
         let merged = start("u one", given, &stored);
         assert!(merged.users == stored && merged.warnings.is_empty(), "{given}");
     }
-    // It looks like a third edit.
+    // The outdated settings look like a third edit.
     let merged = start("u one", "u two", &stored);
     assert_eq!(merged.users.all, users("u two"));
     assert!(merged.warnings.concat().contains("may be revoked"), "{:?}", merged.warnings);

@@ -55,19 +55,19 @@ impl Paging {
     }
 }
 
-/// Where a page begins, on any node. As text: `TYPE.PLACE`.
+/// The start of a page, valid on any node. As text: `TYPE.PLACE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PageCursor(DataType, PageStart);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PageStart {
-    /// In a list or a sorted set.
+    /// A rank in a list or a sorted set.
     Rank(usize),
-    /// In a small hash or set: at the first name that is not less than this. In a stream: the same for its ids.
+    /// The first name of a small hash or set, or the first id of a stream, that is not less than this.
     Name(Vec<u8>),
-    /// In a large one: the cursor of a scan.
+    /// The scan cursor in a large hash or set.
     Scan(u32),
-    /// In a stream, backwards: at the last entry whose id is not greater than this.
+    /// The last entry of a stream whose id is not greater than this. Paging goes backwards.
     Back(StreamId),
 }
 
@@ -115,13 +115,13 @@ fn is_ranked(data_type: DataType) -> bool {
 #[derive(Debug)]
 pub(crate) struct Page {
     source: Source,
-    /// Bytes of its JSON.
+    /// The length of the page's JSON, in bytes.
     pub len: usize,
     /// `None` after the last page.
     pub next: Option<PageCursor>,
 }
 
-/// All that determines a page.
+/// The inputs that determine a page.
 #[derive(Debug)]
 struct Source {
     entry: Entry,
@@ -204,7 +204,7 @@ impl Page {
         self.source.collection().earliest_deadline().is_some_and(|deadline| deadline <= now)
     }
 
-    /// Its JSON, of `len` bytes.
+    /// Renders the page as JSON of `len` bytes.
     pub(crate) async fn json(self) -> Result<Vec<u8>> {
         run_for(self.len, move || {
             let mut json = Vec::with_capacity(self.len);
@@ -279,7 +279,7 @@ struct Chosen<'a> {
 }
 
 impl<'a> Chosen<'a> {
-    /// Takes elements from a place on, and returns the next place. A hash or set that has changed its form begins again.
+    /// Adds elements starting at `from`, and returns the next start. A hash or set that has changed its encoding begins again.
     fn fill(&mut self, collection: Collection<'a>, from: Option<&PageStart>) -> Option<PageStart> {
         if let Some(stream) = collection.stream() {
             // Short fields grow more in JSON than any escaped byte does.
@@ -340,7 +340,7 @@ impl<'a> Chosen<'a> {
         Some(PageStart::Scan(cursor))
     }
 
-    /// Takes all of these, or none. The first ones always fit, so that paging advances.
+    /// Adds all of these elements, or none. The first ones always fit, so that paging advances.
     fn take(&mut self, elements: &[Element<'a>]) -> bool {
         let bytes = self.bytes + elements.iter().map(|one| one.name.len() + one.value.len()).sum::<usize>();
         let fits = self.elements.len() + elements.len() <= self.limit && bytes <= BYTES_MAX;

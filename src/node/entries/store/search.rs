@@ -6,7 +6,7 @@ use emberkeep_storage::{AckBarrier, Cursor, DataType, Entry, Key, ScanPage};
 
 use crate::node::{Node, error::Result, glob, run_blocking};
 
-/// A request stops scanning after this time, which it checks after so many keys.
+/// A request stops scanning after this time, which it checks after every `STEP` keys.
 const TIME_MAX: Duration = Duration::from_millis(25);
 const STEP: usize = 100;
 
@@ -15,7 +15,7 @@ pub(crate) struct Search {
     pub database: u16,
     pub prefix: Vec<u8>,
     pub pattern: Option<Vec<u8>>,
-    /// `Some(None)`: strings.
+    /// The type to match. `Some(None)` matches strings.
     pub data_type: Option<Option<DataType>>,
     /// Returns the largest keys of the scanned part, instead of the first ones.
     pub largest: bool,

@@ -26,12 +26,12 @@ const FILE_LEN_MAX: u64 = 4 << 20;
 pub(crate) struct RecoveryPlan {
     pub id: u64,
     pub former_ids: BTreeSet<u64>,
-    /// The end of its log when it stopped. Once it has accepted the plan: the last frame that the new set keeps.
+    /// The end of the survivor's log when it stopped. After it has accepted the plan, the last frame that the new set keeps.
     pub lsn: u64,
     pub set: Formed,
     /// The ids that the members of the new set had in the old one.
     pub survivors: BTreeSet<u64>,
-    /// Its revision is above all earlier ones.
+    /// The new zone policy, whose revision is above all earlier ones.
     pub policy: ZonePolicy,
     /// The number of the set, and the new cluster.
     pub cluster: Option<(u16, ClusterMetadata)>,
@@ -65,7 +65,7 @@ impl RecoveryPlan {
         self.policy.primary.as_deref().unwrap_or_default()
     }
 
-    /// The base of the terms of all new sets.
+    /// The term base of all new sets.
     pub fn base(&self) -> u64 {
         self.set.members[&self.id].base
     }
@@ -84,7 +84,7 @@ impl RecoveryPlan {
         self.is_founder() && self.cluster.as_ref().is_none_or(|(own, _)| *own == FIRST)
     }
 
-    /// The address of the founder of its set.
+    /// The address of the founder of this survivor's set.
     pub fn founder(&self) -> Option<Address> {
         self.set.members[&self.set.founder].http.parse().ok()
     }

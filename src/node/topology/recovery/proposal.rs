@@ -1,6 +1,6 @@
 //! The plan of a recovery that is not complete. Until the survivor accepts it, the plan changes nothing.
 //!
-//! A proposal that came to nothing stays until the next one. Its founder may have begun a set unseen, whose terms and ids a later
+//! An abandoned proposal stays until the next one. Its founder may have begun a set unseen, whose terms and ids a later
 //! recovery has to know.
 
 use std::{
@@ -80,7 +80,7 @@ impl Proposal {
     }
 }
 
-/// What a process knows of a recovery that is not complete.
+/// The in-memory state of an incomplete recovery.
 #[derive(Default)]
 pub(in crate::node) struct Proposed {
     stored: Mutex<Option<Arc<Proposal>>>,
@@ -144,7 +144,7 @@ impl Topology {
         self.request_restart();
     }
 
-    /// The id in the plan that the next startup may decide on. It is never stored, so a crash revokes it.
+    /// The id in the plan that the next startup may decide on. The mandate is never stored, so a crash revokes it.
     pub fn mandate(&self) -> Option<u64> {
         self.zones.proposed.mandate.get().copied()
     }

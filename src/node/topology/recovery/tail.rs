@@ -25,7 +25,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Takes the frames of these groups that continue the log of the engine. This may wait for the disk.
+    /// Collects the frames of these groups that continue the log of the engine. This may wait for the disk.
     ///
     /// # Errors
     /// `CorruptRecord`, and the errors of a read.

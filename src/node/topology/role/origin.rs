@@ -42,14 +42,14 @@ const FILE_LEN_MAX: u64 = 4 << 10;
 /// What a data directory is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// It is new, or a server has used these very files.
+    /// The directory is new, or a server has used these very files.
     Original,
     /// A copy that takes the place of its original: an operator has attached it, or starts it on the same socket. In a cluster
     /// it keeps this mark while it distrusts its map.
     Attached,
-    /// Its files were copied, and no server has started on the copy yet.
+    /// The directory's files were copied, and no server has started on the copy yet.
     Copied,
-    /// It stays away from other nodes until an operator attaches it, for this reason.
+    /// The directory stays away from other nodes until an operator attaches it, for this reason.
     Detached(String),
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum Origin {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stamp {
     version: u16,
-    /// The file that this was written to. `None`: the directory is known to be a copy.
+    /// The file that this stamp was written to. `None`: the directory is known to be a copy.
     file: Option<FileId>,
     /// The machine and the address on which the last server listened.
     socket: Option<String>,
@@ -81,12 +81,12 @@ impl Origin {
         Origin::Detached("its directory was restored from a backup".to_owned())
     }
 
-    /// The mark of a follower that lacks keys of its primary. Its text is stored, so it must not change.
+    /// The mark of a follower that lacks keys of its primary. The text is stored, so it must not change.
     pub(crate) fn repaired() -> Origin {
         Origin::Detached("a repair has given up some of its keys".to_owned())
     }
 
-    /// The mark of `cluster detach`, which no flag overrides. Its text is stored, so it must not change.
+    /// The mark of `cluster detach`, which no flag overrides. The text is stored, so it must not change.
     pub(crate) fn by_operator() -> Origin {
         Origin::Detached("`cluster detach` was run on its directory".to_owned())
     }
@@ -114,7 +114,7 @@ impl Origin {
         })
     }
 
-    /// For a directory without `ORIGIN`.
+    /// Infers the origin of a directory without `ORIGIN`.
     fn infer(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Origin> {
         // The engine reports a directory that is damaged or in use.
         let directory = match Directory::open(vfs.clone(), dir) {

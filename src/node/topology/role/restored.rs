@@ -76,7 +76,7 @@ fn failed(dir: &Path, error: &io::Error) -> Error {
 }
 
 impl Topology {
-    /// Takes the place in the new cluster, and closes the engine.
+    /// Stores the placement in the new cluster, and closes the engine.
     ///
     /// # Errors
     /// The errors of a write.
