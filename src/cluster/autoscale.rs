@@ -1,4 +1,4 @@
-//! Measures the load on each primary, and runs the [autoscaler](crate::placement::autoscale) on that of the first set.
+//! Measures the load on each primary, and runs the [autoscaler](crate::placement::autoscale) on the primary of the first set.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,9 +15,9 @@ use crate::{
 };
 
 const EVERY: Duration = Duration::from_secs(1);
-/// A prediction covers one part in this many of `grow_after`, so that a short burst does not outlast that time.
+/// A prediction covers `grow_after` divided by this, so that a short burst does not outlast that time.
 const WINDOW_PART: u32 = 5;
-/// From this part of a limit on, a lack of room explains refused writes.
+/// From this fraction of a limit on, a lack of room explains refused writes.
 const FULL: f64 = 0.99;
 /// Health warns if a wanted set has not joined within this time.
 const PLATFORM_MAX: Duration = Duration::from_mins(10);
@@ -26,7 +26,7 @@ const PLATFORM_MAX: Duration = Duration::from_mins(10);
 #[derive(Default)]
 struct Memory {
     autoscaler: Autoscaler,
-    /// Since when the platform owes a set.
+    /// Since when the cluster has waited for the platform to start a set.
     waiting_since: Option<Instant>,
 }
 
@@ -112,7 +112,7 @@ impl Cluster {
         Sizing { wanted_nodes: node.topology().nodes_for(&sizing), ..sizing }
     }
 
-    /// All sets, in the order of their addresses. `own`: the load of this one.
+    /// All sets, in the order of their addresses. `own`: the load of this set.
     fn observe(&self, placement: Option<&Placement>, own: Load) -> Vec<(Observed, SetState)> {
         let node = &self.node;
         let listed = match placement {

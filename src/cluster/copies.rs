@@ -1,4 +1,4 @@
-//! Hands the distrust of a node that began from a copy over to the log of its set.
+//! Decides when a node that began from a copy may trust its map again, or must fence its set.
 //!
 //! Slots may have moved since the copy was made. The node cannot know at startup whether its peers have a current map, or are
 //! copies too. So it serves no key until one of these happens:

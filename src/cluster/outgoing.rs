@@ -16,6 +16,6 @@ pub(super) struct Export {
     /// An estimate, by the share of the slots.
     pub entry_bytes: u64,
     pub begun: Instant,
-    /// The new set has to ask for the next piece until then.
+    /// The new set has to ask for the next piece before this instant.
     pub deadline: Instant,
 }

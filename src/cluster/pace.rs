@@ -11,19 +11,19 @@ use super::message::NEARLY;
 const WINDOW: Duration = Duration::from_millis(500);
 /// While the entries are copied, the writers may get this far ahead of the copy. The log keeps all that they write.
 const LEAD_MAX: u64 = 4 << 20;
-/// In bytes per second.
+/// The minimum rate, in bytes per second.
 const RATE_MIN: f64 = 64.0;
 
 /// The state of a move after one of its pieces.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
-    /// Since the move began.
+    /// The time since the move began.
     pub at: Duration,
     pub piece_len: usize,
     /// The cost of all writes so far, and the last LSN of the log.
     pub admitted: u64,
     pub appended: u64,
-    /// The LSN that the move has read. `None`: it copies the entries.
+    /// The LSN that the move has read. `None`: the move still copies the entries.
     pub followed: Option<u64>,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// For a move that follows the log from this LSN on.
+    /// Creates the pace for a move that follows the log from this LSN on.
     pub fn new(lsn: u64) -> Pace {
         let (now, window) = Default::default();
         Pace { marks: [(lsn, 0)].into(), now, window, has_caught_up: false, rate: None }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_catches_up_whatever_a_request_makes_it_send_and_slows_only_writers_that_outrun_it() {
+    fn a_move_catches_up_at_any_write_amplification_and_slows_only_faster_writers() {
         for (offered, len) in [(2000.0, 1000.0), (20_000.0, 1000.0), (100_000.0, 100.0), (50.0, 100_000.0)] {
             let (seconds, was_slowed) = run(offered, len);
             assert!(was_slowed && seconds < 30, "offered={offered} len={len} seconds={seconds}");

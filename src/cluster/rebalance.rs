@@ -1,4 +1,4 @@
-//! Brings the slots to the shares that the weights ask for, one move after another: the work of the first set.
+//! Moves slots, one move after another, until the shares match the weights. Runs on the first set.
 //!
 //! A move that has failed is not listed during its backoff, so it keeps no other move, sweep or flush waiting. Nothing here is
 //! stored: a new primary derives the remaining moves from the map, and tries them at once.
@@ -31,7 +31,7 @@ pub(super) struct Rebalance {
     reported: Option<Reported>,
 }
 
-/// Planning takes milliseconds, so it is repeated only when one of these changes.
+/// The inputs of planning. Planning takes milliseconds, so it is repeated only when one of these changes.
 #[derive(PartialEq)]
 struct Inputs {
     epoch: u64,
@@ -204,7 +204,7 @@ fn describe(map: &Map, due: &BTreeMap<Pair, usize>) -> (Kind, String) {
     }
 }
 
-/// A set and a weight for it, with which the new set wants no more slots, or the old one keeps all of its own.
+/// Returns a set and a weight for it that end the moves: the new set then wants no more slots, or the old one keeps all of its own.
 fn weight_that_ends(map: &Map, (from, to): Pair) -> (u16, u32) {
     let total: u32 = map.weights().values().sum();
     let matching = |Set { slots, weight, .. }: &Set| {

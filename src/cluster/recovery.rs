@@ -31,13 +31,13 @@ use crate::node::{
     recovery::{RecoveryStep, Survivor},
 };
 
-/// The steps wait for a disk.
+/// The timeout of a step, which may wait for a disk.
 const STEP_MAX: Duration = Duration::from_secs(20);
 
 /// The losses that the operator accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Consent {
-    /// The loss of the latest writes. Without it nothing changes.
+    /// The loss of the latest writes. Without this consent nothing changes.
     pub accepts_loss: bool,
     /// The loss of older keys, and of the writes of a node that is starting.
     pub allows_missing: bool,
@@ -54,7 +54,7 @@ impl Cluster {
     }
 }
 
-/// Says what each set has in this zone, and begins their recovery there if the operator accepts the loss.
+/// Reports what each set has in this zone, and begins their recovery there if the operator accepts the loss.
 ///
 /// # Errors
 /// `InvalidArgument` if it is refused, and nothing has changed; `Behind` if it was interrupted.

@@ -28,7 +28,7 @@ fn exceeded<const N: usize>(limits: [Option<Demand>; N]) -> Option<Demand> {
     limits.into_iter().flatten().find(|(_, max, needed)| needed > max)
 }
 
-/// What the disks must hold if the entries of a set grow by `more`. They cannot grow beyond its memory limit.
+/// The disk space needed if the entries of a set grow by `more`. The entries cannot grow beyond its memory limit.
 fn disk_demand(memory: &Memory, more: u64) -> Option<Demand> {
     let capacity = memory.bytes.saturating_add(memory.disk_room?);
     let is_limiting = more > 0 && memory.max_bytes.is_none_or(|max| capacity < max);
@@ -37,7 +37,7 @@ fn disk_demand(memory: &Memory, more: u64) -> Option<Demand> {
 }
 
 impl Cluster {
-    /// Checks that the other sets can hold what a leaving set has and they may not evict. A set that does not answer is no obstacle.
+    /// Checks that the other sets can hold the unevictable entries of a leaving set. A set that does not answer is no obstacle.
     ///
     /// # Errors
     /// `CacheFull`.
@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// `unspillable`: the part of `more` that may have to stay in memory in spite of a tier.
+    /// Checks the room for `more` bytes. `unspillable` is the part of `more` that may have to stay in memory in spite of a tier.
     fn check_room(&self, placement: &Placement, listed: &Move, more: u64, unspillable: u64) -> Result<()> {
         let (stats, disk_room) = (self.node.stats(), self.node.monitor().disk_room());
         let memory =

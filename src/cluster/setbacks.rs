@@ -8,7 +8,7 @@ use crate::placement::Map;
 
 /// Both sets of a failed move rest for this time, so that a client can flush one after the other.
 pub(super) const PAUSE: Duration = Duration::from_secs(2);
-/// The pause before the same move doubles up to this.
+/// The maximum backoff before the same move is retried. The backoff doubles up to this.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(16);
 /// A rebalance has failed when one of its moves has failed this often in a row.
 const FAILURES_MAX: u32 = 4;
@@ -43,7 +43,7 @@ impl Setbacks {
         }
     }
 
-    /// A set withdraws its reason when that may be gone, which ends the backoff. Returns whether it has.
+    /// Records why a set refuses a move. Withdrawing the reason ends the backoff. Returns whether it was withdrawn.
     pub fn set_reason(&mut self, set: u16, why: Option<String>) -> bool {
         let is_withdrawn = self.reasons.remove(&set).is_some() && why.is_none();
         self.reasons.extend(why.map(|why| (set, why)));

@@ -1,4 +1,4 @@
-//! Sends the slots of a move: the work of the old set.
+//! Sends the slots of a move. Runs on the old set.
 //!
 //! A move costs this set three things: the log that its reader keeps, the throttle on its writers, and at the end the frozen slots.
 //! If the new set falls silent, this one gives up the first two by itself. Only the first set can end the freeze, because it may
@@ -48,7 +48,7 @@ impl Cluster {
         let engine = self.node.engine().clone();
         let read = run_blocking(move || {
             let mut reader = reader.lock();
-            // Before the entries: a later reading would hide more of a slow clock, which shortens TTLs.
+            // Read before the entries: a later reading would hide more of a slow clock, which shortens TTLs.
             let now = wants_time.then(|| reader.now());
             let entries = reader.next(PIECE_LEN).map_err(Error::from_engine)?.into();
             let piece = Piece { now, left: None, reached: reader.reached().map_or(0, |lsn| lsn.0), entries };
@@ -108,7 +108,7 @@ impl Cluster {
     /// Makes sure that this set knows a move: the new set may know it earlier.
     async fn hear_of(&self, id: u64) -> Result<()> {
         let placement = self.placement()?;
-        // The first set knows all.
+        // The first set knows every move.
         if placement.own == FIRST || placement.map.moves.contains_key(&id) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Takes over the slots of a move: the work of the new set.
+//! Takes over the slots of a move. Runs on the new set.
 //!
 //! ```text
 //! 0  get a new number for the move              an earlier attempt cannot complete it any more
@@ -13,7 +13,7 @@
 //! neither set, or keep writes of the old set and lose earlier ones.
 //!
 //! If a step fails, or this primary dies, the move is cancelled unless it was completed, and the old set serves the slots again.
-//! So it is after 20 s without progress: this set watches the steps before the copy, and the old set the others.
+//! The same happens after 20 s without progress: this set watches the steps before the copy, and the old set the others.
 //! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -76,10 +76,10 @@ impl Lag {
     }
 }
 
-/// A [`Piece`], and what converts its deadlines.
+/// A [`Piece`], and the data to convert its deadlines.
 struct Fetched {
     piece: Piece,
-    /// Of the old set, against the system clock of `moment`.
+    /// The clock skew of the old set, against the system clock of `moment`.
     skew: Skew,
     moment: Moment,
 }
@@ -126,7 +126,8 @@ impl Cluster {
         }
     }
 
-    /// Otherwise the old set learns the end of a move only with its next report, and its clients wait until then.
+    /// Notifies the old set of the end of a move. Otherwise it learns that only with its next report, and its clients wait until
+    /// then.
     pub(super) async fn tell_old_set(&self, Placement { map, .. }: &Placement, listed: &Move) {
         if let Ok(Some(common)) = self.node.topology().common().await
             && let Err(error) =
@@ -248,7 +249,7 @@ impl Cluster {
             match self.fetch(placement, &node.http, NextPiece::first(id)).await {
                 Ok(first) => return self.store(import, first).await.map(|_| node.http.clone()),
                 Err(error) if begun.elapsed() >= UNDO_AFTER => return Err(error),
-                // The first node is the primary, whose reason says most.
+                // The first node is the primary, whose reason is the most informative.
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
@@ -266,7 +267,7 @@ impl Cluster {
                 let why = "clients write to the moving slots as fast as they are copied";
                 match (lag.is_overdue(fetched.piece.left.unwrap_or(0)), fetched.piece.left) {
                     (false, _) => import.progress.unblock(),
-                    // An earlier release neither slows its writers nor says what is left.
+                    // An earlier release neither slows its writers nor reports the remaining bytes.
                     (true, None) if import.bytes > COPIES_MAX * *entry_bytes => {
                         return Err(Error::new(
                             Code::Behind,

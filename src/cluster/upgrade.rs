@@ -22,7 +22,7 @@ pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
     let newest =
         node.topology().other_sets().into_iter().filter_map(|(_, state)| Some(state?.format_version)).max();
     let own = node.config().format_version();
-    // Each set takes version 2 by itself, when it needs that.
+    // Each set takes version 2 by itself, when it needs that version.
     let newest =
         newest.filter(|newest| *newest > own.max(FORMAT_COLLECTIONS) && node.role() == Role::Primary);
     let Some((newest, placement)) = newest.zip(node.placement()) else {

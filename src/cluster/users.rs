@@ -16,7 +16,7 @@ use crate::node::{
     users::Users,
 };
 
-/// How long a change waits for the other sets. One that is late gets it after its next report.
+/// How long a change waits for the other sets. A late set gets the change after its next report.
 const TELL_MAX: Duration = Duration::from_millis(1500);
 
 impl Cluster {

@@ -1,8 +1,8 @@
 //! Decides how many replica sets a cluster needs. The platform starts and stops their processes.
 //!
-//! It grows by one set if the entries that cannot be evicted fill the memory or the disks of a set, if a set has no room for its share,
-//! or if more memory would raise the hit ratio. It shrinks by one only if all entries fit easily into the rest, so a full cache never
-//! does. Only a step is stored: a new primary restarts the timers.
+//! The cluster grows by one set if the entries that cannot be evicted fill the memory or the disks of a set, if a set has no room
+//! for its share, or if more memory would raise the hit ratio. The cluster shrinks by one only if all entries fit easily into the
+//! rest, so a full cache never does. Only a step is stored: a new primary restarts the timers.
 
 #[cfg(test)]
 mod tests;
@@ -14,14 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{FIRST, Map, Set, map::SETS_MAX};
 
-/// It grows if unevictable entries take this part of a limit of one set, and without its largest slot still that part.
+/// The cluster grows if unevictable entries take more than `PRESSURE` of a set's limit, and more than `DIVISIBLE_PRESSURE`
+/// without the largest slot.
 const PRESSURE: f64 = 0.75;
 const DIVISIBLE_PRESSURE: f64 = 0.25;
-/// Memory pressure ends in refused writes, so it waits this many times less than a low hit ratio.
+/// Memory pressure ends in refused writes, so its delay is this many times shorter than that of a low hit ratio.
 const URGENCY: u32 = 10;
 /// The least gain in hit ratio for which the cluster adds a set.
 const GAIN_MIN: f64 = 0.02;
-/// It shrinks if each remaining set would stay below this part of its limits, and gives up if one passes that part.
+/// The cluster shrinks if each remaining set would stay below `SHRINK_FILL` of its limits, and cancels above `CANCEL_FILL`.
 const SHRINK_FILL: f64 = 0.6;
 pub(crate) const CANCEL_FILL: f64 = 0.85;
 
@@ -34,7 +35,7 @@ pub(crate) const SILENT: &str = "does not report its load";
 /// The operator's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Autoscale {
-    /// The number of sets. `None`: it only advises.
+    /// The allowed number of sets. `None`: the autoscaler only advises.
     pub sets: Option<RangeInclusive<usize>>,
     /// The hit ratio that is good enough.
     pub hit_percent: u8,
@@ -64,13 +65,13 @@ pub(crate) fn parse_sets(text: &str) -> Result<RangeInclusive<usize>, String> {
     }
 }
 
-/// The steps that the first set has taken. They travel with the map.
+/// The steps that the first set has taken, which travel with the map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Scaling {
-    /// The sets that the platform was asked for.
+    /// The number of sets that the platform was asked for.
     pub wanted: usize,
-    /// The sets that it has drained, in that order. The last may still be in the map.
+    /// The sets that the autoscaler has drained, in that order. The last may still be in the map.
     pub drained: Vec<Drained>,
 }
 
@@ -85,7 +86,7 @@ pub(crate) struct Drained {
 }
 
 impl Drained {
-    /// Whether it has returned as this set, with its directories or with new ones.
+    /// Whether the drained set has returned as this set, with its directories or with new ones.
     fn is_now(&self, set: &Set) -> bool {
         set.data_set == self.data_set || set.nodes.iter().any(|node| Some(&node.http) == self.node.as_ref())
     }
@@ -153,7 +154,7 @@ impl Map {
         sets
     }
 
-    /// The nodes of this many sets, and never fewer than are listed. A new set is like the last one. A set with fewer
+    /// The number of nodes for this many sets, and never fewer than are listed. A new set is like the last one. A set with fewer
     /// than `size_min` has lost a member, whose place on the platform stays.
     pub(crate) fn nodes_for(&self, sets: usize, size_min: usize) -> usize {
         // A member that heals is listed twice.
@@ -206,12 +207,12 @@ impl Curve {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Load {
-    /// Of its memory, its resident memory and its entries, where it has such a limit.
+    /// The use of the set's memory, its resident memory and its entries, where it has such a limit.
     pub fills: [Option<Fill>; 3],
-    /// Of the entries that its disks can hold. Release 0.2.0 omits it.
+    /// The use of the disk capacity for entries. Release 0.2.0 omits it.
     pub disk: Option<Fill>,
     pub curve: Option<Curve>,
-    /// The number of its slots, once it has removed the keys of all others.
+    /// The number of the set's slots, once it has removed the keys of all others.
     pub settled_slots: Option<usize>,
 }
 
@@ -234,9 +235,9 @@ pub(crate) struct Observed {
     pub load: Load,
     /// Why nothing may change now.
     pub obstacle: Option<&'static str>,
-    /// It has refused slots for lack of memory or disk space.
+    /// The set has refused slots for lack of memory or disk space.
     pub lacks_room: bool,
-    /// Its drain does not advance.
+    /// The set's drain does not advance.
     pub is_stuck: bool,
 }
 
@@ -265,7 +266,7 @@ enum Need {
 
 #[derive(Debug, Default)]
 pub(crate) struct Autoscaler {
-    /// Since when the cluster has had a need without a break.
+    /// The current need of the cluster, and since when it has lasted without a break.
     since: Option<(Need, Duration)>,
     /// The drains that were undone at this number of sets.
     undone: (usize, u32),
@@ -382,7 +383,7 @@ fn continue_step(
 }
 
 fn need_of(settings: &Autoscale, sets: &[Observed], range: &RangeInclusive<usize>) -> (Option<Need>, String) {
-    // Before the pressure, which sets that are too small would not relieve.
+    // Checked before the pressure, which sets that are too small would not relieve.
     if let Some(set) = sets.iter().find(|set| set.lacks_room) {
         return match fits_among(*range.end(), set, sets) {
             true => (Some(Need::Memory), format!("set {} has no room for its share", set.number)),

@@ -1,4 +1,4 @@
-//! Since when a node has served each slot without interruption.
+//! Tracks since when a node has served each slot without interruption.
 //!
 //! A scan finds all keys of a slot only if the slot stays for the whole scan. A scanner that asks between its pages would miss a
 //! slot that has left and returned, so each slot has the number of the change that last brought it.

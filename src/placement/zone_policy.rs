@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// With two voters, neither could continue without the other.
 pub(crate) const VOTERS_MIN: usize = 3;
-/// As a label of Kubernetes.
+/// The limit of a Kubernetes label.
 const NAME_LEN_MAX: usize = 63;
 
 /// Checks the name of a zone, which then needs no escaping in a URL, a metric or `INFO`.
@@ -31,7 +31,7 @@ pub(crate) struct ZonePolicy {
     pub revision: u64,
     /// The zone in which primaries belong.
     pub primary: Option<String>,
-    /// Empty: all zones vote.
+    /// The zones that vote. Empty means all.
     pub voting: BTreeSet<String>,
 }
 
@@ -96,7 +96,7 @@ impl ZonePolicy {
         }
     }
 
-    /// What a set of these members still has to do to follow this policy.
+    /// Why a set of these members does not follow this policy yet.
     pub fn pending(&self, members: &[ZoneMember]) -> Option<String> {
         let Some(primary) = members.iter().find(|member| member.is_primary) else {
             return Some("there is no primary".to_owned());
@@ -132,12 +132,12 @@ pub(crate) struct ZoneMember {
     pub url: String,
     pub zone: Option<String>,
     pub votes: bool,
-    /// It should follow without a vote.
+    /// The member should follow without a vote.
     pub is_remote: bool,
     pub is_primary: bool,
-    /// It works, and is at most seconds behind.
+    /// The member works, and is at most seconds behind.
     pub is_current: bool,
-    /// What it lacks, in milliseconds and in bytes.
+    /// The member's lag, in milliseconds and in bytes.
     pub lag: Option<(u64, u64)>,
 }
 
@@ -167,7 +167,7 @@ impl ZoneState {
             .filter_map(|(zone, members)| Some((zone, members.iter().filter_map(|member| member.lag).min()?)))
     }
 
-    /// One of several voting zones without which the others are no quorum.
+    /// A voting zone, among several, whose loss would leave no quorum.
     pub fn critical_zone(&self) -> Option<&str> {
         let all = self.members.iter().filter(|member| member.votes).count();
         let is_critical = |members: &[&ZoneMember]| {
@@ -177,7 +177,7 @@ impl ZoneState {
         self.by_zone().into_iter().find(|(_, members)| is_critical(members)).map(|(zone, _)| zone)
     }
 
-    /// One of the zones of the cluster in which this set needs a member: a remote one, or any second one.
+    /// A zone of the cluster in which this set still needs a member: a remote zone, or any second zone.
     pub fn lacking<'a>(&self, all: &BTreeSet<&'a str>) -> Option<&'a str> {
         let own = self.by_zone();
         let needs_all = own.len() == 1 || !self.policy.voting.is_empty();

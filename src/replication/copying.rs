@@ -17,13 +17,13 @@ const ROUND_MIN: Duration = Duration::from_secs(3);
 /// After this many failures, the work of the source on another snapshot is no progress.
 const SNAPSHOT_FAILURES_MAX: u32 = 3;
 
-/// Reports a copy as an operation. It outlives failed attempts.
+/// Reports a copy as an operation. The report outlives failed attempts.
 pub(super) struct Copying {
     progress: Progress,
     /// The bytes of the snapshot that have arrived, and those of the log since.
     snapshot_bytes: u64,
     log_bytes: u64,
-    /// What the source last reported of its work on a snapshot.
+    /// The last snapshot progress that the source reported.
     snapshot_steps: Option<u64>,
     snapshot_failures: u32,
     lacks_room: bool,

@@ -19,10 +19,10 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// How long a tool waits until the source knows that the lease has ended.
 const END_WAIT: Duration = Duration::from_secs(3);
 
-/// What a reader needs, and how far it is.
+/// The needs and the progress of a reader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Terms {
-    /// It needs the log behind this frame.
+    /// The reader needs the log after this frame.
     pub after: Lsn,
     pub snapshot: Option<Lsn>,
     /// A backup has no node of its own, so the source reports its progress.
@@ -43,10 +43,10 @@ struct Shared {
     snapshot_steps: Option<u64>,
 }
 
-/// Ends when it is dropped.
+/// A lease, which ends when it is dropped.
 pub(crate) struct Lease {
     shared: Arc<Mutex<Shared>>,
-    /// Dropping it wakes the thread.
+    /// Dropping this sender wakes the thread.
     alive: mpsc::Sender<()>,
     /// Closes when the thread ends.
     ended: mpsc::Receiver<()>,

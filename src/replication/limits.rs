@@ -34,7 +34,7 @@ impl Limits {
         Limits { max_memory: engine.stats().max_bytes, ..Limits::of(engine.settings()) }
     }
 
-    /// Why a replica with these limits cannot follow a primary with those. `None` if it can.
+    /// Why a replica with these limits cannot follow a primary with the limits `primary`. `None` if it can.
     pub fn refusal(self, primary: Limits) -> Option<String> {
         let is_lower =
             |own: Option<u64>, its: Option<u64>| own.is_some_and(|own| its.is_none_or(|its| its > own));
@@ -54,7 +54,7 @@ impl Limits {
         self.first(other, |own, its| own != its)
     }
 
-    /// The first limit that differs between two members of a replica set. Their memory may differ slightly: the
+    /// The first limit that differs between two members of a replica set. The memory limits may differ slightly: the
     /// set uses the lowest limit.
     pub(crate) fn mismatch(self, other: Limits) -> Option<String> {
         let is_close = self.max_memory.zip(other.max_memory).is_some_and(|(own, its)| is_nearly(own, its));

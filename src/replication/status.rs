@@ -9,27 +9,27 @@ use crate::node::{replication::show_id, role_name};
 /// Runs that a node reports, so that another one can find where their histories diverge.
 const RUNS_MAX: usize = 100;
 
-/// What a node reports about its data set and its role.
+/// A node's report on its data set and its role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The id of the data set, in hexadecimal.
     pub data_set: String,
-    /// Its salt, in hexadecimal. Secret, so only peers get it.
+    /// The salt of the data set, in hexadecimal. Secret, so only peers get it.
     pub salt: String,
     /// `primary` or `replica`.
     pub role: String,
-    /// The position of its last durable frame.
+    /// The position of the node's last durable frame.
     pub position: String,
-    /// The node that it follows.
+    /// The node that this one follows.
     pub primary: Option<String>,
-    /// Where clients reach its Redis port.
+    /// Where clients reach the node's Redis port.
     pub resp: Option<String>,
-    /// The limits of its entries.
+    /// The limits of the node's entries.
     pub limits: Limits,
-    /// The addresses of the replica set that it is in: each member has the same log.
+    /// The addresses of the replica set that the node is in: each member has the same log.
     #[serde(default)]
     pub members: Vec<String>,
-    /// The last runs that have written its history, newest first: the id of each, and its last frame there.
+    /// The last runs that have written the node's history, newest first: the id of each, and its last frame there.
     pub runs: Vec<(String, u64)>,
     /// An operator has promoted this node, so it replaces another one.
     #[serde(default)]
@@ -37,8 +37,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// The node of this engine, whose last durable frame is at `position`. `primary`, `resp` and `members` are left out: the
-    /// engine does not know them.
+    /// The status of this engine's node, whose last durable frame is at `position`. `primary`, `resp` and `members` are left out:
+    /// the engine does not know them.
     ///
     /// # Errors
     /// `Invalid` if it keeps no log.

@@ -1,8 +1,8 @@
 //! Decides whether a survivor acts on its stored plan, after its startup has loaded the data.
 //!
-//! A founder acts only in the restart that the coordinator has ordered, and only if the other site is still lost. That of the first set
-//! is the *decider*, and its election is the irreversible step of the whole recovery. The other founders wait for its first frame, and
-//! each other survivor waits for that of its own founder.
+//! A founder acts only in the restart that the coordinator has ordered, and only if the other site is still lost. The founder of the
+//! first set is the *decider*, and its election is the irreversible step of the whole recovery. The other founders wait for its first
+//! frame, and each other survivor waits for that of its own founder.
 //!
 //! Until another survivor has joined it, only the founder knows of its election, and the old set may return unaware. So a founder that
 //! restarts in that time checks again, and does not start if both sets may have taken writes.
@@ -44,13 +44,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 enum Outcome {
     /// This survivor may act. Unless it is a founder, its set keeps the log up to this frame.
     Founded(Option<u64>),
-    /// The founder that it waits for is starting, with this progress.
+    /// The founder that this survivor waits for is starting, with this progress.
     Coming(String),
     Unknown,
     Undone,
 }
 
-/// Changes `start` if this member takes its seat in a recovered set. `mandate`: as [`Node::mandate`] before the restart. Blocks the
+/// Changes `start` if this member takes its seat in a recovered set. `mandate`: as `Topology::mandate` before the restart. Blocks the
 /// thread.
 ///
 /// # Errors

@@ -25,7 +25,7 @@ pub(super) type Answers = Vec<Answer>;
 pub(crate) enum Absence {
     Lost,
     Starting(String),
-    /// It may take writes.
+    /// The node refuses the call, and so may still take writes.
     Refuses(String),
 }
 
@@ -69,7 +69,7 @@ impl Nodes for Remote {
         step: RecoveryStep,
         within: Duration,
     ) -> BoxFuture<'a, Result<Survivor, String>> {
-        // In any cluster, because an interrupted recovery leaves two names.
+        // Names no cluster, because an interrupted recovery leaves two names.
         Box::pin(async move { decode(&self.0.call(at, None, RECOVER, encode(&step), within).await?) })
     }
 
@@ -88,7 +88,7 @@ impl Nodes for Remote {
 #[derive(Default)]
 pub(super) struct Inquiry {
     pub answers: Answers,
-    /// The reply of a node that cannot say yet what it has.
+    /// The reply of a node that cannot describe its data yet.
     pub starting: Option<String>,
     refusal: Option<String>,
 }

@@ -24,33 +24,33 @@ use crate::{
     placement::{Advertised, FIRST, Slots, zone_policy::ZonePolicy},
 };
 
-/// The lost site may still hold elections. Its terms stay below the new ones, so that no version names two values.
+/// The lost site may still hold elections. That site's terms stay below the new ones, so that no version names two values.
 const TERMS_SKIPPED: u64 = 1024;
 
 /// The report of a recovery on the data that it keeps.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// That of the newest policy, which the recovery raises by one.
+    /// The revision of the newest policy, which the recovery raises by one.
     pub revision: u64,
     pub sets: Vec<SetReport>,
 }
 
-/// What a recovery keeps of one set.
+/// The report on one set in a recovery.
 #[derive(Debug, Serialize)]
 pub(crate) struct SetReport {
     set: u16,
-    /// Its members in the zone, and how many of them answer.
+    /// The number of the set's members in the zone, and how many of them answer.
     members: usize,
     answering: usize,
     /// The member with the longest log.
     source: Option<String>,
     last_seq: Option<String>,
     last_write_ms: Option<u64>,
-    /// The time since any of them heard a primary.
+    /// The time since any of those members heard a primary.
     last_contact_age_ms: Option<u64>,
-    /// Its slots whose keys no survivor is known to have.
+    /// The set's slots whose keys no survivor is known to have.
     missing_slots: Option<Slots>,
-    /// Why it needs `--allow-missing`.
+    /// Why the set needs `--allow-missing`.
     problem: Option<String>,
 }
 
@@ -68,11 +68,11 @@ pub(super) struct Situation<'a> {
 struct Remains<'a> {
     /// As [`sign_of_life`].
     life: Option<(String, bool)>,
-    /// One in the zone has stopped for a recovery.
+    /// A member in the zone has stopped for a recovery.
     is_interrupted: bool,
-    /// Those in the zone that can follow the founder.
+    /// The members in the zone that can follow the founder.
     survivors: Vec<&'a Answer>,
-    /// The one of them with the longest usable log.
+    /// The survivor with the longest usable log.
     founder: Option<&'a Answer>,
     /// The number of members in the zone, whether they answer or not.
     size: usize,
@@ -149,7 +149,7 @@ fn overrules(one: &Survivor, other: &Survivor) -> bool {
 /// An incomplete copy may be ahead of the founder. So may a member that has followed the old site after an earlier recovery.
 fn can_follow(member: &Survivor, founder: &Survivor) -> bool {
     let forked_at = founder.founded_at.filter(|_| member.base() < founder.base());
-    // It has applied its tail for a recovery, and a later primary of the old site may have dropped that.
+    // The member may have applied its tail for a recovery, and a later primary of the old site may have dropped that.
     let may_differ = member.base() > founder.base() && Lsn(member.lsn).term() != Lsn(founder.end()).term();
     member.lsn <= forked_at.unwrap_or(founder.end()) && !may_differ
 }
@@ -159,7 +159,7 @@ fn is_in(zone: &str, member: &Survivor) -> bool {
 }
 
 impl<'a> Situation<'a> {
-    /// `own`: the member that coordinates.
+    /// Builds the situation from the answers. `own` is the coordinating member.
     pub fn of(zone: &'a str, own: &Survivor, answers: &'a Answers) -> Result<Situation<'a>, String> {
         if !is_in(zone, own) {
             let its = own.zone.as_deref().unwrap_or("none");
@@ -220,7 +220,7 @@ impl<'a> Situation<'a> {
     pub fn check_survivors(&self, allows_missing: bool) -> Result<(), String> {
         for SetReport { set, source, problem, .. } in self.report().sets {
             match problem {
-                // It keeps the map.
+                // The first set holds the map.
                 Some(problem) if set == FIRST && source.is_none() => {
                     return Err(format!("set {set} cannot be recovered: {problem}"));
                 }
@@ -274,7 +274,7 @@ impl<'a> Situation<'a> {
         let policy =
             ZonePolicy { revision: policy.revision + 1, ..policy.switched_to(&self.zone.to_owned()) };
         let common = self.common.clone().map(|common| self.new_cluster(common, name, &policy));
-        // Of all sets, because a move gives its new set the terms of the old one.
+        // Covers the terms of all sets, because a move gives its new set the terms of the old one.
         let terms = self
             .sets
             .values()

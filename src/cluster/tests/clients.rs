@@ -1,4 +1,4 @@
-//! Clients that read and write during the moves, and the check that one order explains all their answers.
+//! Clients that read and write during the moves, and the linearizability check of their answers.
 
 use std::{
     collections::BTreeMap,
@@ -122,7 +122,7 @@ impl Clients {
     }
 }
 
-/// An error: nothing was done.
+/// Performs one operation. An error means that nothing was done.
 async fn perform(node: &Node, key: &[u8], ask: Ask) -> Result<Outcome, ()> {
     match ask {
         Ask::Get => {

@@ -40,13 +40,14 @@ const REPAIR_AFTER: [Duration; 2] = [Duration::from_millis(1500), Duration::from
 pub enum Kind {
     Kill,
     PowerCut,
-    /// Nothing arrives there, and nothing leaves.
+    /// The machine can neither send nor receive.
     CutOff,
-    /// Only its link to the next machine is cut.
+    /// Only the machine's link to the next machine is cut.
     CutLink,
 }
 
-/// Happens at the message with this number since the start of the change: before it arrives, or before its answer does.
+/// A fault that happens at the message with this number since the start of the change: before it arrives, or before its answer
+/// does.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
     pub message: u64,
@@ -89,7 +90,7 @@ pub struct Shape {
 
 pub struct Machine {
     disk: SimDisk,
-    /// How far its system clock is ahead.
+    /// How far the machine's system clock is ahead.
     skew_ms: i64,
     pub running: Option<Running>,
 }
@@ -296,7 +297,7 @@ impl Transport for Wire {
                 return Ok(encode(&Reply::Frozen(cluster.node.stats().durable.0)).into());
             }
             let visitor = Visitor::new(cluster, "localhost".to_owned());
-            // It is handled to the end, even if the caller has gone.
+            // The request is handled to the end, even if the caller has gone.
             let answer = tokio::spawn({
                 let world = world.clone();
                 async move {

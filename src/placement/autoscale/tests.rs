@@ -14,9 +14,9 @@ const HOUR: u64 = 3600;
 #[derive(Clone, Copy, Default)]
 struct Demand {
     unevictable: f64,
-    /// One key on the first set.
+    /// The size of one key on the first set.
     huge: f64,
-    /// Is read uniformly.
+    /// The size of the cached data, which is read uniformly.
     cached: f64,
 }
 
@@ -141,7 +141,7 @@ fn a_cache_grows_until_its_hit_ratio_is_good_and_stays_while_it_is_full() {
 }
 
 #[test]
-fn a_daily_wave_takes_each_step_once_a_day_and_a_small_one_none() {
+fn a_daily_load_cycle_causes_each_step_once_a_day_and_a_small_cycle_none() {
     let wave = |mean: f64, height: f64| {
         move |second: u64| {
             let [day, ripple] = [24 * HOUR, HOUR / 3]
@@ -157,7 +157,7 @@ fn a_daily_wave_takes_each_step_once_a_day_and_a_small_one_none() {
 }
 
 #[test]
-fn without_a_range_it_only_advises() {
+fn without_a_range_the_autoscaler_only_advises() {
     let mut world = World::new(None);
     assert!(world.run(HOUR, |_| kept(0.9)).starts_with("One more set is needed, because"));
     world.map.join("1", 1, pods(1)).unwrap();

@@ -31,7 +31,7 @@ const NO_MESSAGE: u8 = 0;
 const LOST: u8 = 255;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Who reads, which decides what it gets.
+/// The kind of reader, which decides the messages that it gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reader {
     Replica,
@@ -44,7 +44,7 @@ impl Reader {
         ["replica", "member", "set"][self as usize]
     }
 
-    /// What both nodes must share: another deployment may have taken over an address.
+    /// The identity that both nodes must share, because another deployment may have taken over an address.
     fn realm(self, node: &Node) -> String {
         match self {
             Reader::OtherSet => {

@@ -39,7 +39,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Starts the thread.
 ///
 /// # Errors
-/// If the system has none.
+/// If the system cannot start a thread.
 pub(crate) fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     node.messages.connect();
@@ -66,7 +66,7 @@ impl Drop for Link {
     }
 }
 
-/// The nodes to read, each with what this one is to it.
+/// The nodes to read, each with the kind of reader that this node is for it.
 fn sources(node: &Node) -> BTreeSet<(String, Reader)> {
     let (set, placement) = (node.replica_set(), node.placement());
     let members = set
@@ -173,7 +173,7 @@ async fn read(
     }
 }
 
-/// Reads a record and delivers its message. Returns the position behind it.
+/// Reads a record and delivers its message. Returns the position after it.
 async fn take(node: &Node, io: &mut (impl AsyncBufRead + Unpin)) -> io::Result<(u64, u64)> {
     let head = async {
         Ok::<_, io::Error>((

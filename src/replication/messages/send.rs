@@ -18,7 +18,7 @@ use crate::node::{
     messages::{Audience, Message, Reception},
 };
 
-/// Messages that are taken at once.
+/// The number of messages that are read at once.
 const BATCH: usize = 256;
 
 static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0) | 1);
@@ -27,7 +27,7 @@ static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0) 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     reader: Reader,
-    /// The number of its first message; `None`: the next one.
+    /// The number of the reader's first message; `None`: the next one.
     from: Option<u64>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn serve(node: Arc<Node>, io: impl AsyncWrite, wanted: Wanted) 
         };
         for (message, is_own) in &batch {
             next += 1;
-            // After an error the write that it follows may be lost.
+            // After an error the write that the message follows may be lost.
             if wanted.has(message, *is_own) && node.wait_for(message.barrier).await.is_ok() {
                 write(out, next, message.audience as u8, [&message.channel, &message.payload]).await?;
             }

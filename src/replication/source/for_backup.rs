@@ -27,15 +27,15 @@ const REPLACEMENTS_MAX: u32 = 2;
 /// The snapshot that is being taken or verified: the LSN that it must exceed, and its description.
 pub(super) type Preparing = Mutex<Option<(Lsn, oneshot::Receiver<Result<Option<Vec<u8>>>>)>>;
 
-/// What a backup needs to know beside the [`Status`]. Release 84258ad sends none of it.
+/// The fields that a backup needs in addition to the [`Status`]. Preview 2 sends none of them.
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub(crate) struct ForBackup {
-    /// False for that release.
+    /// False for preview 2.
     pub is_reported: bool,
-    /// As it is committed.
+    /// The committed placement.
     pub placement: Option<Placement>,
-    /// Its map may be stale.
+    /// The node's map may be stale.
     pub is_fenced: bool,
     /// The age of a replica's data.
     pub staleness_ms: u64,
@@ -45,7 +45,7 @@ pub(crate) struct ForBackup {
     pub snapshot_steps: u64,
     pub snapshot_failures: u64,
     pub snapshot_failure: Option<String>,
-    /// It has damaged files, which a new snapshot will replace.
+    /// The node has damaged files, which a new snapshot will replace.
     pub is_damaged: bool,
     pub clock_lag: ClockLag,
     /// The time of the log.
@@ -92,7 +92,7 @@ impl Source {
     }
 
     /// As [`snapshot`](Self::snapshot), after every byte of it was checked: a bucket or a file cannot check it before a restore.
-    /// `Pending`: the work goes on, and the same call returns its result.
+    /// `Pending`: the work continues, and the same call returns its result.
     pub(crate) async fn verified_snapshot(self: &Arc<Self>, after: Lsn) -> Poll<Result<Option<Vec<u8>>>> {
         let answer = async {
             let mut job = self.preparing.lock().await;
@@ -101,7 +101,7 @@ impl Source {
                 let (is_own, outcome) = (*wanted == after, outcome.await);
                 *job = None;
                 match outcome {
-                    // Also that of another caller, or several would discard each other's without end.
+                    // Accepts another caller's snapshot too, or several callers would discard each other's without end.
                     Ok(Ok(Some(description))) if self.suits(&description, (!is_own).then_some(after)) => {
                         return Ok(Some(description));
                     }

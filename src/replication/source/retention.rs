@@ -1,7 +1,7 @@
 //! Keeps snapshots and log for the copies and backups that read this node.
 //!
-//! A reader keeps them by its lease (`replication::lease`), or by fetching the snapshot. They are released when it says that it has
-//! finished, or has done neither for [`UNDO_AFTER`].
+//! A reader keeps them by its lease (`replication::lease`), or by fetching the snapshot. Both are released when the reader reports
+//! that it has finished, or has done neither for [`UNDO_AFTER`].
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
 };
 
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
-/// Release 0.2.0 has no lease, and is silent while it loads a snapshot. It gets this long to ask for the log.
+/// Release 0.2.0 has no lease, and is silent while it loads a snapshot. Such a reader gets this long to ask for the log.
 const LOAD_MAX: Duration = Duration::from_secs(15 * 60);
 const LOAD_MAX_IN_MEMORY: Duration = Duration::from_secs(60);
 /// A backup without progress for this long names the remedy, before the verdict calls it stalled.
@@ -29,21 +29,21 @@ const LEASES_MAX: usize = 4 * REPLICAS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Retained {
-    /// By the LSN at which they begin.
+    /// The kept snapshots, by the LSN at which they begin.
     snapshots: BTreeMap<Lsn, Kept>,
-    /// By the id that the reader has chosen.
+    /// The leases, by the id that the reader has chosen.
     leases: BTreeMap<String, Granted>,
-    /// A task ends the ones that have expired.
+    /// Whether a task is running that ends the expired snapshots and leases.
     is_watched: bool,
 }
 
 #[derive(Debug)]
 struct Kept {
     snapshot: Arc<SnapshotSource>,
-    /// The readers that got its description, and have not released it.
+    /// The readers that got the snapshot's description, and have not released it.
     readers: usize,
     used_at: Instant,
-    /// How long it is kept after that.
+    /// How long the snapshot is kept after its last use.
     patience: Duration,
 }
 
@@ -124,7 +124,7 @@ impl Source {
         self.retained().snapshots.entry(begin).and_modify(|kept| kept.patience = patience);
     }
 
-    /// Notes that a reader without a lease has opened the log behind this frame, which its connection now keeps.
+    /// Notes that a reader without a lease has opened the log after this frame, which its connection now keeps.
     pub(crate) fn note_log_request(&self, after: Lsn) {
         self.retained().snapshots.entry(after).and_modify(|kept| kept.patience = UNDO_AFTER);
     }

@@ -29,7 +29,7 @@ impl Log<'_> {
         held
     }
 
-    /// The slots whose keys it has, although only a later map completes their move.
+    /// The slots whose keys this log has, although only a later map completes their move.
     fn received(&self, newest: &Map) -> Slots {
         let moves = self.founder.common.iter().flat_map(|common| common.map.moves.values());
         let mut received = Slots::default();
@@ -41,7 +41,8 @@ impl Log<'_> {
     }
 }
 
-/// Higher for a later configuration. A map in the tail of the first set may never have been committed, so a committed one counts first.
+/// Ranks a member's configuration, the later the higher. A map in the tail of the first set may never have been committed, so a
+/// committed one counts first.
 pub(super) fn recency(member: &Survivor) -> (u64, Option<(u64, u64)>) {
     let epochs = member.common.as_ref().map(|common| {
         let is_first = common.map.sets.get(&FIRST).is_some_and(|first| first.data_set == member.data_set);

@@ -61,7 +61,7 @@ fn each_set_keeps_its_longest_log_and_all_take_the_newest_map() {
 }
 
 #[test]
-fn it_is_refused_while_a_set_works_elsewhere_or_all_work() {
+fn a_recovery_is_refused_while_a_set_works_elsewhere_or_all_sets_work() {
     let refusal = |change: &dyn Fn(&mut Answers)| {
         let mut answers = west();
         change(&mut answers);
