@@ -1,4 +1,4 @@
-//! Programs and command lines written for release 36d5ad6 still work. `.ci/examples` compiles its examples.
+//! Programs and command lines written for preview 1 still work. `.ci/examples` compiles its examples.
 
 #![expect(deprecated, reason = "the deprecated items are the subject")]
 

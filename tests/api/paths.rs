@@ -1,4 +1,4 @@
-//! Names each item of release 36d5ad6 that a later release had removed or hidden. The compiler does the checking.
+//! Names each item of preview 1 that a later release had removed or hidden. The compiler does the checking.
 
 #![expect(unused_imports, reason = "the import is the check")]
 

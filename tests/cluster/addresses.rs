@@ -31,7 +31,7 @@ fn new_addresses_of_one_member_and_of_all_are_adopted() {
     let mut set = Cluster::set(&[]);
     let moved = (set.primary() + 1) % 3;
     let written = Book::filled(set[moved].at, [("key", "value")]);
-    // The others still have its old address in `--peers`.
+    // The others still have the moved member's old address in `--peers`.
     set[moved].kill();
     set[moved].renumber();
     set[moved].spawn();
@@ -46,7 +46,7 @@ fn new_addresses_of_one_member_and_of_all_are_adopted() {
     all_list_their_ports(&set);
     set.expect(&written);
 
-    // Only the Redis port.
+    // Changes only the Redis port.
     let primary = set.primary();
     let changed = (primary + 1) % 3;
     set[changed].kill();
@@ -54,14 +54,14 @@ fn new_addresses_of_one_member_and_of_all_are_adopted() {
     set[changed].spawn();
     all_list_their_ports(&set);
 
-    // Another name, while the old one still answers.
+    // Changes the host name, while the old one still answers.
     let name = format!("http://{}", set[changed].http);
     set[changed].kill();
     set[changed].spawn_with(&["--advertise", &name]);
     eventually(|| (0..3).all(|node| set[node].status()["nodes"][changed]["url"] == name));
 }
 
-/// Regression: it was listed as `following`, and never got the missing writes.
+/// Regression: the member was listed as `following`, and never got the missing writes.
 #[test]
 fn a_member_from_an_old_copy_does_not_lead_and_gets_what_it_lacks() {
     let mut set = Cluster::set(&[]);

@@ -64,7 +64,7 @@ fn map(node: &Node) -> Value {
     node.request("GET", "/cluster/status", b"").json()["cluster"].take()
 }
 
-/// Returns the status.
+/// Writes a key, and returns the HTTP status.
 #[track_caller]
 fn put(node: &Node, key: &str, value: &str) -> u16 {
     node.request("PUT", &key_target(key), value.as_bytes()).status
@@ -94,7 +94,7 @@ fn assert_detached(node: &Node, why: &str) {
     node.says("cluster attach");
 }
 
-/// Attaches its directory, and restarts it without flags.
+/// Attaches the node's directory, and restarts it without flags.
 #[track_caller]
 fn attach(node: &mut Node) {
     node.run_offline("cluster attach").is(0, &[]);
@@ -143,7 +143,7 @@ fn clone(dir: &Path, name: &str) -> PathBuf {
     to
 }
 
-/// A clone, and one as of a release that wrote no `ORIGIN`, if the file system has the times to recognise that.
+/// A clone, and one without `ORIGIN`, as an older release leaves it, if the file system has the times to recognise that.
 fn clones(dir: &Path) -> Vec<PathBuf> {
     let mut clones = vec![clone(dir, "clone")];
     if dir.metadata().unwrap().created().is_ok() && cfg!(target_os = "linux") {
@@ -157,7 +157,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// Works on a stopped server's data, and returns its configuration.
+/// Changes and returns the configuration in a stopped server's data.
 fn configure(dir: &Path, change: impl FnOnce(&mut Value)) -> Value {
     let engine = Engine::open(Settings::new(dir), Components::os().unwrap()).unwrap();
     let mut config = serde_json::from_slice(&engine.config().bytes).unwrap();

@@ -116,7 +116,7 @@ fn a_primary_whose_reload_finds_damage_restarts_itself_and_heals() {
     flip(&files(&set[primary].data_dir, "wal/00")[0], IN_FIRST_VALUE);
     let signal = |name| [1, 2].map(|after| set[(primary + after) % 3].signal(name));
     signal("STOP");
-    // It loses this write with the lead.
+    // The primary loses this write when it steps down.
     assert!(!set[primary].try_put("lost", b"1"));
     signal("CONT");
     until_healed(&set, primary);

@@ -35,7 +35,7 @@ struct Dev {
     _claim: TcpListener,
 }
 
-/// `flags` has a `--`.
+/// `flags` must contain a `--`.
 fn command(site: &Site, port: u16, flags: &str) -> Command {
     let ([certificate, key], resp_port) = (&*PEM, port + NODES_MAX);
     let mut command = site.tool(&format!("dev --port {port} --resp-port {resp_port} --data-dir . {flags}"));

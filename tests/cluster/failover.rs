@@ -1,4 +1,4 @@
-//! Writes resume after a death: that of a primary is noticed before the election timeout.
+//! Writes resume after a node dies. A dead primary is noticed before the election timeout.
 
 use std::{
     thread,
@@ -7,7 +7,7 @@ use std::{
 
 use crate::support::{Book, Cluster, ReplyExt, book::noise, endpoint::ONE, wait::wait_for};
 
-/// The flag of the set.
+/// The `--election-timeout` of the set.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(12);
 
 #[test]

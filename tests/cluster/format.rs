@@ -20,17 +20,17 @@ use crate::support::{
     wire::ValueExt,
 };
 
-/// The last kind of request between members that release 84258ad knows.
+/// The last kind of request between members that preview 2 knows.
 const KIND_MAX: u8 = 5;
 
-/// Relays connections to a node, which looks like one of release 84258ad while `is_old` is set. Returns where it listens.
+/// Relays connections to a node, which looks like a node of preview 2 while `is_old` is set. Returns where it listens.
 fn start_relay(port: u16, is_old: &Arc<AtomicBool>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (own, is_old) = (listener.local_addr().unwrap().port(), is_old.clone());
     thread::spawn(move || {
         for client in listener.incoming() {
             let (client, is_old) = (client.unwrap(), is_old.clone());
-            // It ends with an error when one side is gone.
+            // The relay ends with an error when one side is gone.
             thread::spawn(move || relay(client, port, &is_old).ok());
         }
     });
@@ -68,7 +68,7 @@ fn relay(mut client: TcpStream, port: u16, is_old: &Arc<AtomicBool>) -> io::Resu
     }
 }
 
-/// Lets the others reach this node as one of release 84258ad, until the result is cleared.
+/// Lets the others reach this node as a node of preview 2, until the result is cleared.
 fn disguise(set: &mut Cluster, node: usize) -> Arc<AtomicBool> {
     let is_old = Arc::new(AtomicBool::new(true));
     let url = format!("http://localhost:{}", start_relay(set[node].http.port(), &is_old));

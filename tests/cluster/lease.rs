@@ -7,7 +7,7 @@ use crate::support::{
     wait::eventually,
 };
 
-/// Regression: it answered `old`, `master` and 0, and the key stayed.
+/// Regression: the deposed primary answered `old`, `master` and 0, and the key stayed.
 #[test]
 fn a_deposed_primary_answers_nothing_as_the_primary_on_the_redis_port() {
     let set = Cluster::set(&[DEFAULT_ELECTION_TIMEOUT]);
@@ -25,7 +25,7 @@ fn a_deposed_primary_answers_nothing_as_the_primary_on_the_redis_port() {
     thread::sleep(Duration::from_millis(100));
     set[old].signal("CONT");
     for (client, request) in clients.iter_mut().zip(requests) {
-        // It may also close the connection.
+        // The deposed primary may also close the connection.
         let Ok(reply) = client.value().map(|reply| reply.to_string()) else { continue };
         assert!(reply.starts_with("-READONLY") || reply.starts_with("[\"slave\""), "{request}: {reply}");
     }

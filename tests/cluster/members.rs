@@ -18,7 +18,7 @@ pub(super) fn add(set: &Cluster, node: usize, through: usize) -> Reply {
     set[through].request("POST", &format!("/cluster/nodes?url={}", set[node].url()), b"")
 }
 
-/// Asks for two replacements at once: of which follower, and by which new node. Returns how many succeed, and how many nodes remain.
+/// Asks for two replacements at once, each a pair of a follower and a new node. Returns how many succeed, and how many nodes remain.
 fn replace_twice(pairs: [(usize, usize); 2]) -> (usize, usize) {
     budget::reserve(5);
     let mut set = Cluster::set(&[]);
@@ -53,7 +53,7 @@ fn a_node_that_has_lost_its_disk_takes_its_old_place_again() {
     set[lost].kill();
     set[lost].lose_disk();
     set[lost].spawn();
-    // It must not vote as the old member. Any node accepts the request.
+    // The emptied node must not vote as the old member. Any node accepts the request.
     let other = (primary + 2) % 3;
     let added = add(&set, lost, other);
     assert_eq!(added.status, 200, "{}", added.text());
@@ -79,7 +79,7 @@ fn a_new_node_takes_the_place_of_one_that_works() {
     let nodes = set[primary].status()["nodes"].clone();
     let names: Vec<_> = nodes.as_array().unwrap().iter().map(|node| node["id"].as_str().unwrap()).collect();
     assert!(names.len() == 3 && !names.contains(&&*format!("node{old}")), "{names:?}");
-    // Its vote counts.
+    // The new node's vote counts.
     set[(primary + 2) % 3].kill();
     assert!(set[primary].try_put("after", b"1"));
 }

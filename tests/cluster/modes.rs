@@ -50,7 +50,7 @@ fn a_write_at_the_level_one_needs_only_the_disk_of_the_primary_for_a_second() {
         assert_eq!(put_at(&set, primary, key, "ONE"), (201, "1/3".to_owned()));
     }
     thread::scope(|scope| {
-        // A failover could still take it back.
+        // A failover could still undo the write.
         let at = set[primary].at;
         let read = scope.spawn(move || at.request("GET", "/v1/keys/first", b"").status);
         let mut client = set[primary].connect();
@@ -186,7 +186,7 @@ fn without_a_disk_no_version_returns_after_a_restart() {
 }
 
 #[test]
-fn a_node_without_a_log_explains_no_key_by_one() {
+fn explain_does_not_rely_on_a_log_on_a_node_without_one() {
     let explained = Node::start(&["--memory-only"]).json("/v1/explain/key");
     assert!(explained["oldest_seq"].is_null(), "{explained}");
     assert!(explained["explanation"].as_str().unwrap().contains("keeps no log"));

@@ -16,7 +16,7 @@ fn effects_and_functions_survive_a_failover_and_a_runaway_script_causes_none() {
     assert!(follower.say("FCALL count 1 n 1").text().starts_with("READONLY"));
     assert!(eval(&mut follower, "redis.call('del', 'n')").starts_with("-READONLY"));
 
-    // It holds every lock for longer than an election takes.
+    // The script holds every lock for longer than an election takes.
     let term = set[first].status()["term"].as_u64().unwrap();
     assert!(eval(&mut primary, "redis.call('flushall') while true do end").contains("has written nothing"));
     assert_eq!(primary.say("FCALL count 1 n 0").to_string(), drawn);

@@ -1,4 +1,4 @@
-//! Every protocol and probe tells the same truth about the set.
+//! Every protocol and probe reports the same, correct state of the set.
 
 use crate::support::{
     Cluster, Node, ReplyExt, Site,

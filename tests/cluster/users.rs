@@ -57,7 +57,7 @@ fn a_member_that_may_have_missed_a_user_calls_no_password_wrong() {
     eventually(|| logs_in(&set, "late"));
 }
 
-/// Regression: it reported an unknown outcome, and blamed another replica set.
+/// Regression: the member reported an unknown outcome, and blamed another replica set.
 #[test]
 fn a_member_without_a_primary_refuses_a_change_of_users() {
     let mut set = Cluster::set(&[]);

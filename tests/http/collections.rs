@@ -17,7 +17,7 @@ fn error_of(reply: &Reply) -> String {
     format!("{} {}", reply.status, reply.json()["code"].as_str().unwrap_or_default())
 }
 
-/// `e0 e1 …`
+/// Returns `e0 e1 …`.
 fn words(count: usize) -> String {
     Vec::from_iter((0..count).map(|n| format!("e{n}"))).join(" ")
 }
@@ -178,7 +178,7 @@ fn writes_replace_and_remove_but_a_page_cannot_be_written_back() {
 #[test]
 fn any_node_of_a_cluster_serves_any_page() {
     let mut cluster = Cluster::of(&[1], &[]);
-    // Their slots are in different halves.
+    // The slots of these keys are in different halves.
     let keys = ["a", "b"];
     for key in keys {
         assert_eq!(cluster[0].say(&format!("SADD {key} {}", words(200))), ":200");

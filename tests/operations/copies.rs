@@ -73,7 +73,7 @@ fn amid_a_copy(gate: &Gate) -> (Node, Node, [Book; 2]) {
     old.wait_on(replica.at);
     replica.kill();
     overwrite(&primary, 3);
-    // The lease of its first copy may outlive it.
+    // The lease of the replica's first copy may outlive it.
     let oldest = names_in(&primary, "wal").into_iter().find(|name| name.contains(".wal")).unwrap();
     let new = withhold_log_of_snapshot(&primary, gate);
     eventually(|| !names_in(&primary, "wal").contains(&oldest));
@@ -159,7 +159,7 @@ fn a_lone_remote_member_that_loses_the_other_site_during_a_copy_is_recovered_wit
     gate.wait_until_reached();
     (0..WEST).for_each(|node| set[node].kill());
     let west = &set[WEST];
-    // It exits with 1, because the member has no primary.
+    // The export exits with 1, because the member has no primary.
     west.site.run(&format!("export old.ndjson --from {}", west.redis_url()));
     assert_eq!(fs::read_to_string(west.site.path("old.ndjson")).unwrap().matches("\"old").count(), 40);
     wait_for("the recovery", || west.run("cluster recover --zone west --accept-data-loss").ok());

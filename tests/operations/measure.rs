@@ -1,4 +1,5 @@
-//! Prints the figures of `docs/benchmarks.md` for operations under load. It judges no time, only that they finish and lose no write.
+//! Prints the figures of `docs/benchmarks.md` for operations under load. The tests assert no timing, only that the operations finish
+//! and lose no write.
 
 use std::{
     env,

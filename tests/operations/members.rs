@@ -57,7 +57,7 @@ fn freeze_in_copy(set: &Cluster, new: usize) {
     }
 }
 
-/// A few long entries counted as a short lag.
+/// Regression: a few long entries counted as a short lag.
 #[test]
 fn a_spare_votes_only_when_it_has_the_writes_that_were_made_during_its_copy() {
     let (mut set, mut book, [primary, dead, _]) = filled(Security::Plain, &["--replace-after=1s"]);

@@ -149,7 +149,7 @@ fn a_running_move_shows_its_bytes_and_yields_to_a_weight_and_to_a_flush_of_eithe
     assert_eq!(cluster[0].say("DBSIZE"), ":0");
 }
 
-/// The first set kept the keys that it had given away for as long as any move was listed.
+/// Regression: the first set kept the keys that it had given away for as long as any move was listed.
 #[test]
 fn moved_keys_are_freed_while_the_next_move_runs() {
     let mut cluster = Cluster::plan(&Site::new(), &[1, 1], &[]);

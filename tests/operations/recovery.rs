@@ -43,7 +43,7 @@ fn lose(nodes: &mut Cluster, lost: &[usize], survivor: usize) {
     wait_for("the report", || nodes[survivor].run("cluster recover --zone west").ok());
 }
 
-/// Does not wait for the outcome.
+/// Orders a recovery, without waiting for the outcome.
 fn order_recovery(node: &Node) {
     node.client().ok("POST", "/cluster/recover?zone=west&accept_data_loss=true", &[], b"").unwrap();
 }
@@ -128,7 +128,7 @@ fn a_founder_that_fails_before_another_survivor_has_joined_does_not_replace_a_si
     set[3].insist("PUT", &key_target("founded"), b"1");
     set[3].kill();
     bring_back_east(&mut set, &mut book);
-    // A supervisor would start it again.
+    // A supervisor would restart the node.
     for _ in 0..2 {
         set[3].refused().is(2, &["recovery is not complete", "is not lost any more"]);
     }
@@ -206,9 +206,9 @@ fn a_recovery_keeps_the_acknowledged_writes_in_the_ledger_of_its_survivor() {
     let writer = Writer::start("key", (0..8).map(|_| set[0].client()), &[QUORUM], 100);
     writer.load.set_pause(Duration::ZERO);
     writer.load.wait_for_progress();
-    // The notice of the last commit stays in its socket, and is lost with it.
+    // The notice of the last commit stays in the survivor's socket, and is lost with it.
     set[2].signal("STOP");
-    // By then it has acknowledged all that the survivor had confirmed.
+    // By then the primary has acknowledged all that the survivor had confirmed.
     set[0].wait_status("the loss of its quorum", |status| status["primary"].is_null());
     [0, 2].into_iter().for_each(|node| set[node].kill());
     let book = writer.finish();

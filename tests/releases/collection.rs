@@ -8,10 +8,10 @@ use serde_json::Value as Json;
 
 #[derive(Deserialize)]
 pub struct Collection {
-    /// The command that returns all of it.
+    /// The command that returns the whole collection.
     pub read: String,
     pub reply: Json,
-    /// For each field of a hash, in milliseconds after the deadline of the key.
+    /// The deadline of each field of a hash, in milliseconds after the deadline of the key.
     pub field_deadlines: BTreeMap<String, Option<i64>>,
 }
 

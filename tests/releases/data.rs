@@ -74,7 +74,7 @@ fn a_backup_file_restores() {
 
 #[test]
 fn the_backups_of_a_cluster_restore_as_a_new_cluster() {
-    // 84258ad backs up only single sets.
+    // Preview 2 backs up only single sets.
     for release in &RELEASES[1..] {
         for backup in ["backup", "backup.ekb"] {
             let mut fixture = Fixture::without_nodes(release, "cluster");

@@ -18,13 +18,13 @@ use crate::support::{
 };
 
 pub struct Fixture {
-    /// Dropped before the ports and the lock.
+    /// The nodes, which are dropped before the ports and the lock.
     pub nodes: Vec<Node>,
     /// Everything that the release acknowledged and did not delete.
     pub entries: Vec<Entry>,
     /// Secrets by name.
     pub api_keys: BTreeMap<String, String>,
-    /// By the name of the user. Recorded since 3ec12258, like `zones` and `cold_bytes`.
+    /// Passwords by user name. Recorded since 0.2.0, like `zones` and `cold_bytes`.
     pub passwords: BTreeMap<String, String>,
     /// The fields of the zone setting in `/cluster/status`.
     pub zones: BTreeMap<String, serde_json::Value>,
@@ -48,7 +48,7 @@ pub struct Entry {
     pub value: Vec<u8>,
     /// If present, `value` is empty.
     pub collection: Option<Collection>,
-    /// As the release stored it, in milliseconds since 1970.
+    /// The deadline that the release stored, in milliseconds since 1970.
     pub deadline: Option<i64>,
     /// Only HTTP shows the content type and the version, and only for database 0.
     pub content_type: Option<String>,
@@ -151,7 +151,7 @@ fn claim_origin(path: &Path) {
 }
 
 impl Entry {
-    /// Its path in the HTTP API. Of a collection it asks for one element only.
+    /// The entry's path in the HTTP API. For a collection it asks for one element only.
     pub fn target(&self) -> String {
         let query = if self.collection.is_some() { "?limit=1" } else { "" };
         format!("/v1/keys64/{}{query}", URL_SAFE_NO_PAD.encode(&self.key))

@@ -66,7 +66,7 @@ fn settings_are_still_read_from_the_environment() {
     });
 }
 
-/// These have no common effect to probe, so the name must be a string literal in the source.
+/// These variables have no common effect to probe, so the name must be a string literal in the source.
 #[test]
 fn other_environment_variables_remain() {
     fn source(path: &Path) -> String {

@@ -7,7 +7,7 @@ use std::{
 
 use crate::support::{Node, ReplyExt, ports::free_address, wait::eventually};
 
-/// Asks for the log as release 84258ad does: without the header that names a format. Returns the status too.
+/// Asks for the log as preview 2 does: without the header that names a format. Returns the status too.
 fn follow_as_old(primary: &Node, parameters: &str) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(primary.http).unwrap();
     let headers = "host: localhost\r\nconnection: upgrade\r\nupgrade: emberkeep-log/1";
@@ -34,7 +34,7 @@ fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
     );
     assert_eq!(primary.request("POST", "/cluster/upgrade", b"").status, 409);
 
-    // An old backup does not keep it closed, and ends before the first collection.
+    // An old backup does not keep the gate closed, and ends before the first collection.
     let (mut backup, _) = follow_as_old(&primary, "");
     drop(old);
     eventually(|| primary.say("LPUSH queue the-first-element") == ":1");

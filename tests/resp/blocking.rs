@@ -70,7 +70,7 @@ fn a_client_waits_for_its_own_type_whichever_command_brings_it() {
 fn a_client_that_has_gone_takes_no_element() {
     let server = Node::start(&[]);
     let (mut gone, mut next) = (blocked(server.resp, "BLPOP jobs 0"), blocked(server.resp, "BLPOP jobs 0"));
-    // Its end is behind a long pipeline.
+    // The end of the connection is behind a long pipeline.
     gone.send(request(&["PING"]).repeat(50_000));
     drop(gone);
     wait_info(&mut server.connect(), "blocked_clients", "1");

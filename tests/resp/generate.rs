@@ -1,6 +1,6 @@
 //! Random commands from a seed and a table of forms.
 //!
-//! A rule is `name: form | form`, and goes on in indented lines. A form is drawn with equal chances. Its words:
+//! A rule is `name: form | form`, and continues in indented lines. A form is drawn with equal chances. Its words:
 //!
 //! | word | stands for |
 //! |---|---|
@@ -45,7 +45,7 @@ impl Generator {
         form.split_whitespace().flat_map(|word| self.expand(word)).collect()
     }
 
-    /// Draws a form of this rule, but a few commands are cut, go on too long, or are in lower case.
+    /// Draws a form of this rule, but a few commands are truncated, have extra words, or are in lower case.
     pub fn careless_command(&mut self, rule: &str) -> Words {
         let mut args = self.command(rule);
         match self.below(40) {

@@ -31,7 +31,7 @@ fn beyond_the_budget_the_client_that_holds_the_most_is_disconnected() {
     let before = server.process().memory("VmRSS").unwrap();
     modest.send(request(&["GET", "big"]).repeat(30));
     eventually(|| server.info("emberkeep_unread_bytes") != "0");
-    // It asks for terabytes of replies.
+    // This client asks for terabytes of replies.
     let requests = request(&["GET", "big"]).repeat(100_000);
     assert!((0..100).any(|_| greedy.stream().write_all(&requests).is_err()), "it is still connected");
     let grown = server.process().memory("VmRSS").unwrap().saturating_sub(before);

@@ -12,7 +12,7 @@ use crate::support::{
 };
 
 #[test]
-fn a_kill_after_a_pop_brings_back_only_what_no_request_has_followed() {
+fn a_kill_redelivers_only_pops_that_no_later_request_confirmed() {
     let mut server = Node::start(&["--redeliver", "q,jobs"]);
     let [mut done, mut left, mut right, mut other] = [(); 4].map(|()| server.connect());
     check(

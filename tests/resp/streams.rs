@@ -36,7 +36,7 @@ fn fill(client: &mut Client) {
     tell(client, "XADD empty MAXLEN 0 5-5 f v");
 }
 
-/// All that they hold. Without `times`, the instants are left out.
+/// Reads all that the streams hold. Without `times`, the instants are left out.
 fn read(client: &mut Client, times: bool) -> Vec<Value> {
     fn timeless(value: Value) -> Value {
         match value {
@@ -139,7 +139,7 @@ fn groups_survive_a_kill_in_the_log_and_in_a_snapshot() {
 }
 
 #[test]
-fn every_kind_of_file_holds_them() {
+fn every_kind_of_file_holds_streams() {
     let server = Node::start(&["--memory-only"]);
     let mut client = server.connect();
     fill(&mut client);

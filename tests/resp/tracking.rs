@@ -11,7 +11,7 @@ use crate::support::{
 /// The invalidations that have arrived.
 fn invalidated(reader: &mut Client) -> Vec<String> {
     let mut all = Vec::new();
-    // Those that wait follow the reply to the first command.
+    // Pending invalidations follow the reply to the first command.
     for _ in 0..2 {
         let mut reply = reader.say("PING");
         while reply.to_string() != "+PONG" {

@@ -28,7 +28,7 @@ fn plan_set(security: Security, flags: &[&str]) -> (Cluster, Relays) {
     (set, relays)
 }
 
-/// Its nodes have a peer key, which passwords need. `Plain` has no admin key, which would turn the user `default` off.
+/// A site whose nodes have a peer key, which passwords need. `Plain` has no admin key, which would turn the user `default` off.
 fn site(security: Security) -> Site {
     let mut site = Site::with(security);
     if security == Security::Plain {

@@ -70,7 +70,7 @@ fn old_and_new_members_revoke_and_neither_an_upgrade_nor_a_downgrade_restores_ac
     mixed.revoke(0, 0, 0);
 
     mixed.restart(1, new);
-    // The warning about its outdated settings.
+    // The warning about the node's outdated settings.
     mixed.set[1].says("changed0");
     for (round, primary, through) in [(1, 0, 1), (2, 0, 2), (3, 1, 0), (4, 1, 1)] {
         mixed.revoke(round, primary, through);

@@ -13,7 +13,7 @@ use crate::support::{
     wire::{Client, ValueExt},
 };
 
-/// Each planted password contains it.
+/// Each planted password contains this text.
 const MARK: &str = "s3cret";
 const VERBOSE: [&str; 3] = ["--log-level=trace", "--log-requests", "--log-slow=1ms"];
 
@@ -328,7 +328,7 @@ mod process_list {
         }
     }
 
-    /// With a logfile it runs itself again, which needs the real arguments.
+    /// With a logfile the server re-executes itself, which needs the real arguments.
     #[test]
     fn redis_server_hides_its_passwords_also_after_an_exec() {
         for arguments in [

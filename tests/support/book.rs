@@ -16,7 +16,7 @@ use super::{
 #[derive(Clone, Default)]
 pub struct Book {
     possible: BTreeMap<String, Vec<State>>,
-    /// In the order of their answers.
+    /// The acknowledged writes, in the order of their answers.
     pub acknowledged: Vec<Ack>,
     pub refused: usize,
     pub unknown: usize,
@@ -27,7 +27,7 @@ pub struct Book {
 pub struct Ack {
     pub key: String,
     pub version: Option<u64>,
-    /// The id of the set that took it, in a cluster.
+    /// The id of the set that took the write, in a cluster.
     pub set: Option<usize>,
 }
 
@@ -35,7 +35,7 @@ pub struct Ack {
 #[derive(Clone, Default)]
 struct State {
     value: Option<Vec<u8>>,
-    /// Known only from an answer.
+    /// The version, known only from an answer.
     version: Option<u64>,
 }
 

@@ -37,7 +37,7 @@ pub fn truncate(path: &Path, len: u64) {
 
 /// Flips a bit in each of these [`files`], or truncates it.
 pub fn corrupt(data_dir: &Path, prefix: &str, random: &mut Random) {
-    // Behind the version numbers, whose damage looks like a newer format and needs an operator.
+    // Starts after the version numbers, whose damage looks like a newer format and needs an operator.
     const OFFSET_MIN: u64 = 16;
     let found = files(data_dir, prefix);
     assert!(!found.is_empty(), "no file begins with {prefix}");

@@ -20,7 +20,7 @@ pub struct Disk {
     image: Option<NamedTempFile>,
 }
 
-/// Thaws the disk when it is dropped. Until then its server cannot even be killed.
+/// Thaws the disk when this guard is dropped. Until then its server cannot even be killed.
 pub struct Frozen(PathBuf);
 
 impl Disk {
@@ -94,7 +94,7 @@ impl Disk {
             // An image is too large to fill by writing. The command fails, but keeps what it could reserve.
             Command::new("fallocate").args(["--length", "1T"]).arg(self.ballast_path()).output().unwrap();
         }
-        // Some file systems free space late, so it continues until nothing was free twice.
+        // Some file systems free space late, so the loop continues until two passes find none.
         let mut empty_passes = 0;
         while empty_passes < 2 {
             let taken: usize =

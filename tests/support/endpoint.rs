@@ -28,7 +28,7 @@ pub struct Endpoint {
     pub security: Security,
 }
 
-/// An HTTP client that keeps its connection, and opens a new one after an error. It never repeats a request.
+/// An HTTP client that keeps its connection, and opens a new one after an error. The client never repeats a request.
 pub struct Http {
     at: Endpoint,
     key: Option<String>,
@@ -50,7 +50,7 @@ impl Endpoint {
         format!("{scheme}{}://{host}:{}", if self.security.has_tls() { "s" } else { "" }, address.port())
     }
 
-    /// Connects to one of its ports, without a login.
+    /// Connects to one of the node's ports, without a login.
     pub fn open(self, port: SocketAddr, timeout: Duration) -> io::Result<Connection> {
         if self.security.has_tls() && port.ip().is_loopback() {
             return Connection::to_own_machine(port.port(), timeout);
@@ -146,7 +146,7 @@ impl Endpoint {
         self.insist("GET", "/readyz", b"");
     }
 
-    /// Waits until its `/cluster/status` meets a condition, and returns it.
+    /// Waits until the node's `/cluster/status` meets a condition, and returns it.
     #[track_caller]
     pub fn wait_status(self, what: &str, holds: impl FnMut(&Value) -> bool) -> Value {
         self.wait_json(TIMEOUT, "/cluster/status", what, holds)
@@ -212,7 +212,7 @@ impl Http {
         Http { key: key.map(String::from), ..self }
     }
 
-    /// Gives up after this long a silence.
+    /// Gives up after a silence of this length.
     pub fn with_timeout(self, timeout: Duration) -> Http {
         Http { timeout, connection: None, ..self }
     }

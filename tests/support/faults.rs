@@ -14,9 +14,9 @@ const SNAPSHOT_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// In the files that begin so, while the node is down.
+    /// Damages the files with this prefix, while the node is down.
     Damage(&'static str),
-    /// In such files of a running node, where a backup finds it.
+    /// Damages the files with this prefix on a running node, where a backup finds the damage.
     LiveDamage(&'static str),
     Pause,
     LostQuorum,

@@ -1,4 +1,4 @@
-//! Threads that repeat a step while a test does something else. They end with their owner, also after a failure.
+//! Threads that repeat a step while a test does something else. The threads end with their owner, also after a failure.
 
 use std::{
     sync::{

@@ -35,11 +35,11 @@ thread_local! {
 /// Changes of the public fields apply at the next start. Dropping a node kills it. That fails the test if the node has ended
 /// unnoticed, and prints its output if the test has failed.
 pub struct Node {
-    /// The current process, or the last one. It is dropped before the disk and the site.
+    /// The current process, or the last one. Dropped before the disk and the site.
     process: Option<Process>,
     running: Option<Arc<()>>,
     is_frozen: AtomicBool,
-    /// The output of its earlier processes.
+    /// The output of the node's earlier processes.
     earlier_output: String,
     disk: Option<Disk>,
     host: Option<Host>,
@@ -48,7 +48,7 @@ pub struct Node {
     /// The id of a member of a set.
     pub name: String,
     pub data_dir: PathBuf,
-    /// The URLs of its set. Empty for a single node.
+    /// The URLs of the node's set. Empty for a single node.
     pub peers: Vec<String>,
     pub flags: Vec<String>,
     pub variables: Vec<(String, String)>,
@@ -129,7 +129,7 @@ impl Node {
         self.disk.as_ref().expect("the site has disks")
     }
 
-    /// The command that starts it.
+    /// The command that starts the node.
     pub fn command(&self) -> Command {
         let mut words = self.launcher.iter().map(Path::new).chain([&*self.site.binary]);
         let mut command = isolated(words.next().unwrap());
@@ -149,7 +149,7 @@ impl Node {
         command
     }
 
-    /// Starts it, and does not wait: a member may need the others before it serves.
+    /// Starts the node, and does not wait: a member may need the others before it serves.
     #[track_caller]
     pub fn spawn(&mut self) {
         self.spawn_by(&mut self.command());
@@ -174,14 +174,14 @@ impl Node {
         self.process = Some(Process::start(command));
     }
 
-    /// Starts it, and waits until it serves.
+    /// Starts the node, and waits until it serves.
     #[track_caller]
     pub fn serve(&mut self) {
         self.spawn();
         self.wait_serving();
     }
 
-    /// Kills it if it runs, and serves again.
+    /// Kills the node if it runs, and serves again.
     #[track_caller]
     pub fn restart(&mut self) {
         if self.is_running() {
@@ -190,7 +190,7 @@ impl Node {
         self.serve();
     }
 
-    /// Starts it, and requires that it ends without having served.
+    /// Starts the node, and requires that it ends without having served.
     #[track_caller]
     pub fn refused(&mut self) -> Run {
         self.spawn();
@@ -208,24 +208,24 @@ impl Node {
         assert!(self.serves(), "{} did not start", self.name);
     }
 
-    /// Waits until it has printed this text since its last start.
+    /// Waits until the node has printed this text since its last start.
     #[track_caller]
     pub fn says(&self, text: &str) {
         let what = format!("{} to say {text:?}", self.name);
         wait_for(&what, || self.output().contains(text).then_some(()).ok_or("it has not"));
     }
 
-    /// Its output since its last start, on both streams.
+    /// The node's output since its last start, on both streams.
     pub fn output(&self) -> String {
         self.process.as_ref().map(Process::output).unwrap_or_default()
     }
 
-    /// Whether the test has started it, and neither caused nor awaited its end.
+    /// Whether the test has started the node, and neither caused nor awaited its end.
     pub fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Whether it runs, and is not stopped by SIGSTOP.
+    /// Whether the node runs, and is not stopped by SIGSTOP.
     pub fn is_awake(&self) -> bool {
         self.is_running() && !self.is_frozen.load(Relaxed)
     }
@@ -253,7 +253,7 @@ impl Node {
         self.end().is(0, &[]);
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the node ends by itself.
     pub fn end(&mut self) -> Run {
         self.running = None;
         self.process_mut().end()

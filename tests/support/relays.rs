@@ -20,9 +20,9 @@ use super::{Endpoint, Node};
 /// The connections of a node that stall.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Cut {
-    /// Those that others open. A follower gets no log, but still reaches its primary.
+    /// The connections that other nodes open. A follower gets no log, but still reaches its primary.
     Incoming,
-    /// Those that it opens. A plain replica gets no log.
+    /// The connections that the node opens. A plain replica gets no log.
     Outgoing,
     Both,
 }
@@ -37,7 +37,7 @@ pub struct Relays {
 
 #[derive(Default)]
 struct Shared {
-    /// With the address and the process id of the node.
+    /// The current cut, with the address and the process id of its node.
     cut: Mutex<Option<(Cut, SocketAddr, u32)>>,
     changed: Condvar,
     closed: OnceLock<()>,

@@ -6,7 +6,7 @@ use emberkeep_client::transport::present_certificate;
 
 use super::lan;
 
-/// As in `releases/record_data.py`.
+/// The same key as in `releases/record_data.py`.
 pub const ADMIN_KEY: &str = "admin-key-of-the-release-tests";
 pub const PEER_KEY: &str = "peer-key-of-the-release-tests";
 /// The value of `SSL_CERT_FILE` in the namespaces of `.ci/steps.sh`. The client takes its trust only from the environment.

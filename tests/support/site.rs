@@ -16,7 +16,7 @@ use super::{
     process::{binary, isolated},
 };
 
-/// Clones share the directory. It is deleted with the last clone or node.
+/// Clones share the directory. The directory is deleted with the last clone or node.
 #[derive(Clone)]
 pub struct Site {
     dir: Arc<TempDir>,
@@ -63,7 +63,7 @@ impl Site {
         fs::remove_dir_all(self.path(name)).or_else(|_| fs::remove_file(self.path(name))).unwrap();
     }
 
-    /// A node that does not run yet. Its data directory is `name`, which is relative to the site or absolute.
+    /// A node that does not run yet. The node's data directory is `name`, which is relative to the site or absolute.
     pub fn node(&self, name: impl AsRef<Path>, flags: &[&str]) -> Node {
         Node::on_site(self.clone(), name.as_ref(), flags)
     }

@@ -27,7 +27,7 @@ pub struct Workload {
     next: usize,
     /// A reply has reported that the log has stopped.
     pub halted: bool,
-    /// It is not reopened, so a server that drops it fails the next check.
+    /// The connection is never reopened, so a server that drops it fails the next check.
     client: Option<Connection>,
 }
 
@@ -52,7 +52,7 @@ impl Workload {
         self.client = None;
     }
 
-    /// Writes the seeds. They are durable, so they must be there, and readable, whatever happens later.
+    /// Writes the seeds. The seeds are durable, so they must be there, and readable, whatever happens later.
     pub fn seed(&mut self) {
         for n in 0..SEEDS {
             assert!(self.put(&format!("seed-{n}")), "nothing fails yet");
@@ -110,7 +110,7 @@ impl Workload {
         self.halted |= status == 504 || status >= 500 && body.contains("wal-write-failed");
     }
 
-    /// The seeds can be read.
+    /// Checks that the seeds can be read.
     pub fn check_seeds(&mut self) {
         for n in 0..SEEDS {
             let key = format!("seed-{n}");

@@ -1,4 +1,4 @@
-//! Backups in a real S3-compatible server, which `.ci/run s3` starts on the loopback address. It has the bucket `backups`.
+//! Backups in a real S3-compatible server, which `.ci/run s3` starts on the loopback address. The server has the bucket `backups`.
 
 use std::{env, process::Command};
 
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::support::{Run, Security, Site, process::Process, wait::eventually};
 
-/// Without these, the tool would turn to AWS.
+/// Without these variables, the tool would turn to AWS.
 fn site(security: Security) -> Site {
     assert!(
         env::var("AWS_ENDPOINT_URL").unwrap().starts_with("http://127.0.0.1:")

@@ -13,7 +13,7 @@ use crate::support::{Cluster, client::Connection, size::sized, wait::wait_for};
 /// Deadlines of fields are multiples of this, so that a small shift of a clock can be rounded away.
 const STEP_MS: i64 = 100_000;
 const END: i64 = 4_102_444_800_000;
-/// What happens to a stream after its entries were added.
+/// The commands that run on a stream after its entries were added.
 const GROUPS: &str = "XDEL KEY 1-1 | XGROUP CREATE KEY g 0 | XGROUP CREATE KEY late $ | XREADGROUP GROUP g a COUNT 5 STREAMS KEY >
     | XACK KEY g 2-1 | XCLAIM KEY g b 0 4-1 | XGROUP CREATECONSUMER KEY g idle";
 
@@ -21,7 +21,7 @@ fn ask(connection: &mut Connection, words: &[impl AsRef<[u8]>]) -> Value {
     connection.command(words).unwrap()
 }
 
-/// Writes them into the selected database, and returns their keys. `timed`: some fields get deadlines.
+/// Writes the collections into the selected database, and returns their keys. `timed`: some fields get deadlines.
 pub fn fill(connection: &mut Connection, timed: bool) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     // At either size a large one exceeds a page of 1,000 elements, and a part of 512 KiB.
@@ -153,7 +153,7 @@ fn round_trip_to_all(primary: &mut Connection) -> Duration {
 }
 
 #[test]
-fn the_next_primary_has_them_and_a_group_goes_on_where_it_was() {
+fn collections_and_the_position_of_a_group_survive_a_failover() {
     let mut nodes = Cluster::set(&[]);
     let first = nodes.iter_mut().find(|node| is_primary(node)).unwrap();
     let filled = contents::add_collections(&mut first.connect(), true);

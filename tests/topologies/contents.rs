@@ -19,7 +19,7 @@ const ROUNDING_MS: u64 = 10;
 const PIPELINE: usize = 200;
 /// The length of the values that make up most of the bytes.
 pub const BULK_LEN: usize = 8000;
-/// The length of the values that a client writes while the tools run. Their keys begin with `live:`.
+/// The length of the values that a client writes while the tools run. The keys begin with `live:`.
 pub const LIVE_LEN: usize = 10;
 
 pub fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = Vec<Vec<u8>>>) -> Vec<Value> {
@@ -32,7 +32,7 @@ pub fn pipeline(connection: &mut Connection, commands: impl IntoIterator<Item = 
     (0..count).map(|_| connection.value().unwrap()).collect()
 }
 
-/// Writes small strings of every kind, and so many incompressible values of [`BULK_LEN`].
+/// Writes small strings of every kind, and `bulk` incompressible values of [`BULK_LEN`].
 pub fn fill(connection: &mut Connection, bulk: usize) -> Contents {
     // Larger than the window of a compressor.
     let noise = noise(7, bulk.min(4000) * BULK_LEN);
@@ -143,7 +143,7 @@ pub fn compare(what: &str, mut found: Contents, expected: &Contents) {
     );
 }
 
-/// Takes back small shifts of expiries. An import from a server copies the time that a key has left, and a node that follows another
+/// Undoes small shifts of expiries. An import from a server copies the time that a key has left, and a node that follows another
 /// one shows expiries by its own estimate of that clock. Either errs by at most the `delay` of its messages, which the caller measures.
 pub fn without_drift(mut found: Contents, original: &Contents, delay: Duration) -> Contents {
     let limit = (delay.as_millis() as u64 + ROUNDING_MS).min(DRIFT_MS as u64);

@@ -28,7 +28,7 @@ pub enum Topology {
 pub struct Deployment {
     pub nodes: Cluster,
     pub topology: Topology,
-    /// How long its nodes took to join. They agreed on the time meanwhile, so this bounds the delay of those messages.
+    /// How long the nodes took to join. They agreed on the time meanwhile, so this bounds the delay of those messages.
     pub delay: Duration,
 }
 
@@ -94,7 +94,7 @@ impl Deployment {
         }
     }
 
-    /// The node that tools are told: one that takes no writes itself, if there is one.
+    /// The node whose address the tools get: one that takes no writes itself, if there is one.
     pub fn entry(&self) -> Endpoint {
         self.nodes.iter().find(|node| !is_primary(node)).unwrap_or(&self.nodes[0]).at
     }
@@ -129,7 +129,8 @@ impl Deployment {
     }
 }
 
-/// Starts restored nodes, and waits until they are ready. Their sets may have unequal weights, unlike those of [`Cluster::start`].
+/// Starts restored nodes, and waits until they are ready. The restored sets may have unequal weights, unlike those of
+/// [`Cluster::start`].
 pub fn start_together(nodes: &mut [Node]) {
     nodes.iter_mut().for_each(Node::spawn);
     nodes.iter_mut().for_each(Node::wait_serving);

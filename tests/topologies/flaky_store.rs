@@ -13,7 +13,7 @@ use crate::support::{Run, Site};
 #[derive(Default)]
 struct Store {
     objects: BTreeMap<String, Vec<u8>>,
-    /// So many of the next requests get 503.
+    /// The number of upcoming requests that get 503.
     refusals: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What current releases of Redis and Valkey write and serve. `.ci/run foreign` installs them.
+//! The data that current releases of Redis and Valkey write and serve. `.ci/run foreign` installs them.
 
 use std::{fs, process::Command};
 
@@ -66,7 +66,7 @@ impl Foreign {
 
 #[test]
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
-fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
+fn redis_and_valkey_dumps_are_imported_from_a_file_and_a_pipe_and_both_load_ours() {
     for product in PRODUCTS {
         let site = Site::new();
         let server = Foreign::start(&site, product, "--repl-diskless-sync-delay 0");
@@ -115,7 +115,7 @@ fn their_dumps_are_imported_from_a_file_and_from_a_pipe_and_they_load_ours() {
 
 #[test]
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
-fn without_dump_their_collections_are_read_in_pages() {
+fn without_dump_foreign_collections_are_read_in_pages() {
     for product in PRODUCTS {
         let site = Site::new();
         let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
@@ -135,7 +135,7 @@ fn without_dump_their_collections_are_read_in_pages() {
 
 #[test]
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
-fn their_payloads_are_restored_and_they_restore_ours() {
+fn dump_payloads_are_exchanged_with_redis_and_valkey() {
     for product in PRODUCTS {
         let site = Site::new();
         let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
@@ -184,7 +184,7 @@ fn no_part_of_an_append_only_file_is_imported() {
 
 #[test]
 #[ignore = "needs Redis 8 and Valkey 9: .ci/run foreign"]
-fn their_clusters_are_imported_into_ours() {
+fn foreign_clusters_are_imported_into_ours() {
     budget::reserve(8);
     for product in PRODUCTS {
         let site = Site::new();

@@ -23,7 +23,7 @@ fn copies_take_the_format_of_their_source() {
             site.run(&format!("backup {url} {flag}{backup}")).is(0, &[]);
             site.run(&format!("restore {backup} --to {copy}")).is(0, &[]);
             assert_eq!(format_of(&site.start(&copy, &[])), version, "{backup}");
-            // A file that release 23ada547 can read shows version 2 only by its content.
+            // A file that preview 3 can read shows version 2 only by its content.
             primary.say("RPUSH list element");
         }
     }

@@ -61,7 +61,7 @@ const TOOLS: [Tool; 6] = [
 struct Measured {
     run: Run,
     took: Duration,
-    /// Its largest resident memory.
+    /// The tool's peak resident memory.
     peak_bytes: u64,
     /// The 99th percentile of the writes meanwhile.
     p99: Option<Duration>,
@@ -96,12 +96,12 @@ struct Trial {
     filled: Contents,
     /// The writes of the clients that have ended.
     written: Vec<Ack>,
-    /// By the name of the tool.
+    /// The measurements, by the name of the tool.
     measured: Vec<(String, Measured)>,
 }
 
 impl Trial {
-    /// Fills it with `import`, from a single server with `bulk` large values.
+    /// Fills the topology with `import`, from a single server with `bulk` large values.
     fn begin(site: Site, topology: Topology, bulk: usize) -> Trial {
         fs::create_dir_all(site.path("out")).unwrap();
         let (live, seed) = (Deployment::start(&site, topology), site.start("seed", &["--memory-only"]));

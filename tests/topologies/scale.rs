@@ -1,4 +1,5 @@
-//! Every tool with much data and the shipped binary. It prints the time and the memory of each tool, and the latency of writes beside it.
+//! Every tool with much data and the shipped binary. The test prints the time and the memory of each tool, and the latency of writes
+//! beside it.
 
 use std::{
     env,
@@ -35,7 +36,7 @@ fn every_tool_with_much_data() {
             Trial::begin(site, topology, megabytes.parse::<usize>().unwrap() * 1_000_000 / BULK_LEN);
         // Measured before each tool, because the disk of a shared machine changes its speed.
         let mut baselines = TOOLS.each_ref().map(|tool| {
-            // What the last tool has left to write would slow the baseline.
+            // Unwritten data of the last tool would slow the baseline.
             assert!(Command::new("sync").status().unwrap().success());
             thread::sleep(BASELINE / 2);
             let ((), p99) = trial.busy(|_, writer| with_p99(writer, || thread::sleep(BASELINE)));
@@ -44,7 +45,7 @@ fn every_tool_with_much_data() {
         });
         baselines.sort();
         let baseline = baselines[baselines.len() / 2];
-        // What any program costs that keeps two cores busy, as a tool and the thread that answers it do.
+        // Measures the cost of any program that keeps two cores busy, as a tool and the thread that answers it do.
         let spin = || {
             let end = Instant::now() + 2 * BASELINE;
             thread::scope(|scope| [(); 2].map(|()| scope.spawn(|| while Instant::now() < end {})).map(drop));

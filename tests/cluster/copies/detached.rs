@@ -10,7 +10,7 @@ fn a_drill_serves_its_own_keys_and_leads_no_protocol_to_the_live_cluster() {
         let (own, other) = (&live.keys[set], &live.keys[1 - set]);
         let restored = restore(&live.sets[set], flags);
         if set == 1 {
-            // As an older release restores it.
+            // An older release restores no `ORIGIN`.
             fs::remove_file(restored.join("ORIGIN")).unwrap();
         }
         let mut drill = live.site.start(&restored, &[]);
@@ -81,7 +81,7 @@ fn clones_made_during_a_move_keep_its_freeze_and_call_no_node() {
             copy.kill();
             assert_eq!(configure(&dir, |_| ())["placement"]["frozen"] == json!([1]), set == 1);
         }
-        // As on another machine. Only Linux has this address by default.
+        // Simulates another machine. Only Linux has this address by default.
         if cfg!(target_os = "linux") {
             let mut copy = live.site.node(clone(&original.data_dir, "far"), &["--bind", "127.0.0.2"]);
             copy.at = original.at;
@@ -129,7 +129,7 @@ fn a_drill_at_the_address_of_a_lost_set_does_not_block_its_replacement() {
     eventually(|| has(&live.sets[0], &live.keys[1], "live"));
 }
 
-/// Regression: it named the port that it listens on, which outside its container may be that of a live node.
+/// Regression: the drill named the port that it listens on, which outside its container may be that of a live node.
 #[test]
 fn a_drill_names_the_address_that_its_client_has_used() {
     let live = Live::start();
@@ -138,7 +138,7 @@ fn a_drill_names_the_address_that_its_client_has_used() {
     assert_eq!(published.json()["cluster"]["sets"][0]["nodes"][0]["url"], "http://localhost:7000");
 }
 
-/// Regression: with a raised epoch its old map could replace a newer one.
+/// Regression: with a raised epoch the drill's old map could replace a newer one.
 #[test]
 fn a_drill_of_the_first_set_with_a_key_keeps_the_epoch() {
     let live = Live::start();

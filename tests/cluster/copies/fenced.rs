@@ -7,13 +7,13 @@ fn a_restored_set_replaces_a_lost_one_once_it_is_attached() {
     budget::reserve(4);
     let mut live = Live::start();
     let dirs = [0, 1].map(|set| restore(&live.sets[set], ""));
-    // The first set, at its old address.
+    // Starts the first set at its old address.
     live.sets[0].data_dir.clone_from(&dirs[0]);
     live.sets[0].restart();
     assert_eq!(put(&live.sets[1], &live.keys[0], "forwarded"), 503);
     live.sets[1].kill();
     attach(&mut live.sets[0]);
-    // The second one as three nodes, at new addresses.
+    // Starts the second set as three nodes at new addresses.
     let mut set = Cluster::plan(&live.site, &[3], &[]);
     fs::rename(&dirs[1], &set[0].data_dir).unwrap();
     set[0].spawn();
@@ -55,7 +55,7 @@ fn a_restored_cluster_takes_no_address_that_its_first_set_cannot_reach() {
     eventually(|| first.get(&key).is_some());
 }
 
-/// Regression: it acknowledged writes for slots that had moved since its backup.
+/// Regression: the set acknowledged writes for slots that had moved since its backup.
 #[test]
 fn an_attached_set_serves_no_key_until_its_old_map_is_confirmed() {
     for (lost, other) in [(0, 1), (1, 0)] {
@@ -87,7 +87,7 @@ fn a_first_set_that_advertises_only_http_keeps_a_readable_map() {
     first.flags.push(format!("--advertise={}", url(&first)));
     for was_damaged in [false, true] {
         first.kill();
-        // No Redis address, or the one that release 84258ad stored.
+        // No Redis address, or the one that preview 2 stored.
         let resp = was_damaged.then(|| format!("http://:{}", first.resp.port()));
         configure(&first.data_dir, |config| {
             config["placement"]["map"]["sets"]["1"]["nodes"][0]["resp"] = json!(resp)
@@ -113,7 +113,7 @@ fn a_stale_first_set_changes_nothing_until_a_silent_set_is_given_up() {
     assert_eq!(post(&first, "/cluster/sets/2?weight=3", "").status, 503);
     assert_eq!(post(&first, "/v1/api-keys", r#"{"name":"new","role":"admin"}"#).status, 503);
     assert_eq!(first.request("GET", "/v1/keys", b"").status, 503);
-    // Each waits five seconds for an owner, so together they outlast the wait of every new first set.
+    // Each command waits five seconds for an owner, so together they outlast the wait of every new first set.
     for command in ["FLUSHALL", "SCAN 0"] {
         assert!(first.say(command).starts_with("-TRYAGAIN"), "{command}");
     }
@@ -150,7 +150,7 @@ fn a_copy_that_cannot_follow_its_primary_keeps_distrusting_its_map() {
     let restored = restore(&live.sets[1], "");
     let stranger = live.site.start("stranger", &[]);
     let mut copy = live.site.start(&restored, &["--replica-of", &url(&stranger)]);
-    // It waits five seconds for an owner, which outlasts many checks.
+    // The command waits five seconds for an owner, which outlasts many checks.
     assert!(copy.say("SCAN 0").starts_with("-TRYAGAIN"));
     copy.kill();
     assert!(fs::read_to_string(restored.join("ORIGIN")).unwrap().contains(r#""attached":true"#));
@@ -218,7 +218,7 @@ fn a_set_that_begins_from_copies_serves_no_key_until_its_map_is_confirmed() {
         eventually(|| set.iter().all(has_it));
     };
     founder.kill();
-    // As after a reboot, the socket does not tell that the copy has replaced its original.
+    // As after a reboot, the socket does not show that the copy has replaced its original.
     let origin = fs::read_to_string(dirs[0].join("ORIGIN")).unwrap();
     fs::write(dirs[0].join("ORIGIN"), origin.replace("127.0.0.1", "elsewhere")).unwrap();
     for copies in [&dirs[..1], &dirs] {

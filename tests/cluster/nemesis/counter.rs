@@ -1,7 +1,7 @@
 //! Clients of the Redis port that increment and read one counter, and the check that their replies are linearizable.
 //!
-//! The counter only grows. So they are if no two increments return the same value, an increment returns more than any reply
-//! that came before it was sent, and a read returns no less.
+//! The counter only grows. So the replies are linearizable if no two increments return the same value, an increment returns more
+//! than any reply that came before it was sent, and a read returns no less.
 
 use std::{
     collections::HashSet,

@@ -15,7 +15,7 @@ use crate::support::{
     node::DEFAULT_ELECTION_TIMEOUT, size::number, wait::wait_up_to,
 };
 
-/// Whatever has no promised time.
+/// The timeout for anything that has no promised time.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 const ATTEMPT_EVERY: Duration = Duration::from_millis(150);
 
@@ -45,7 +45,7 @@ impl DerefMut for Hosts {
 }
 
 impl Hosts {
-    /// `mode`: further flags of every node.
+    /// Starts the set. `mode` has further flags of every node.
     pub fn start(mode: &[&str]) -> Hosts {
         let megabytes = number("EMBERKEEP_NEMESIS_MEGABYTES").unwrap_or(0);
         let limit = (128 + megabytes * 5 / 4) << 20;

@@ -24,7 +24,7 @@ use crate::support::{Node, ReplyExt, book::noise, faults::others, size::number};
 
 const RESUME_MAX: Duration = Duration::from_secs(5);
 const TELL_MAX: Duration = Duration::from_secs(10);
-/// What the documentation plans beside the memory limit.
+/// The memory that the documentation plans in addition to the memory limit.
 const PLANNED_BYTES: u64 = 200 << 20;
 const ALL: [usize; 3] = [0, 1, 2];
 
@@ -82,7 +82,7 @@ fn a_set_survives_pauses_new_addresses_and_new_limits() {
 
 #[test]
 #[ignore = "needs namespaces and an idle machine: .ci/run nemesis"]
-fn writes_at_the_level_one_cost_quorum_writes_no_promise() {
+fn quorum_writes_keep_their_guarantees_beside_writes_at_the_level_one() {
     suffer_with(
         &["--min-write-level", "one"],
         &[the_disk_of_the_primary_hangs, the_primary_is_paused, the_primary_restarts],
@@ -136,7 +136,7 @@ fn most_disks_hang(set: &mut Hosts, primary: usize) {
 fn the_disk_of_the_primary_is_full(set: &mut Hosts, primary: usize) {
     let mut random = Random::new(2);
     let mut put = |node| {
-        // A snapshot may have freed some.
+        // A snapshot may have freed some space.
         set[primary].disk().fill();
         set.put(node, &noise(random.next(), 256 << 10), RESUME_MAX)
     };
@@ -147,7 +147,7 @@ fn the_disk_of_the_primary_is_full(set: &mut Hosts, primary: usize) {
         (0..8).for_each(|_| assert!(put(next)));
     }
     set.tells(&ALL, "disk is full");
-    // More than the others keep for it.
+    // More than the others keep for a follower.
     (0..180).for_each(|_| assert!(put(next)));
     set[primary].disk().free();
 }
@@ -169,7 +169,7 @@ fn most_disks_are_full(set: &mut Hosts, primary: usize) {
 
 fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
     let term = set.term(primary);
-    // Each packet passes two of them.
+    // Each packet passes two of these delays.
     let delays: Vec<_> = set.iter().map(|node| node.host().delay(50)).collect();
     set.iter().for_each(|node| node.host().limit(Some(10)));
     thread::sleep(Duration::from_secs(3));
@@ -196,7 +196,7 @@ fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
 }
 
 fn the_primary_hears_nobody(set: &mut Hosts, primary: usize) {
-    // Without the acknowledgements of TCP it is soon not heard either.
+    // Without the acknowledgements of TCP the primary is soon not heard either.
     others(primary).into_iter().for_each(|node| set[primary].host().is_deaf_to(set[node].host()));
     set.writer(RESUME_MAX, "writes resume beside a deaf primary", &others(primary));
     set.tells(&[primary], "1 of its 3 nodes answer");
@@ -254,7 +254,7 @@ fn the_limit_changes(set: &mut Hosts, primary: usize) {
     }
 }
 
-/// Each time it loses a write, and loads its data again.
+/// Each time, the primary loses a write, and loads its data again.
 fn the_primary_steps_down_again_and_again(set: &mut Hosts, _: usize) {
     for _ in 0..if set.megabytes > 0 { 4 } else { 1 } {
         let primary = set.settle();

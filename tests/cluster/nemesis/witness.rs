@@ -9,7 +9,7 @@ use crate::support::{Endpoint, Load, endpoint::key_target};
 const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Fails if a verdict is wrong for too long. Each right verdict leaves whether writes worked.
+/// Fails if a verdict is wrong for too long. Each correct verdict records whether writes worked.
 ///
 /// `nodes` return their current addresses, and `keys` has one key of each set.
 pub fn start(

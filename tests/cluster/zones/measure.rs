@@ -1,5 +1,5 @@
-//! Prints the figures of `docs/benchmarks.md` for a round trip of 80 ms. It judges no time, only that the remote site catches up and
-//! that no write is lost.
+//! Prints the figures of `docs/benchmarks.md` for a round trip of 80 ms. The test asserts no timing, only that the remote site
+//! catches up and that no write is lost.
 
 use std::{
     thread,

@@ -113,7 +113,7 @@ fn a_remote_member_reads_locally_and_the_voters_do_not_wait_for_it() {
 fn an_interrupted_recovery_is_repeated_and_the_old_site_takes_no_write_after_its_restart() {
     let mut set = in_two_sites(TWO_SITES, &[]);
     let mut written = write_some(&set, 0);
-    // Its log is shorter than those of the other survivors.
+    // This node's log is shorter than those of the other survivors.
     set[3].kill();
     written.fill(set[0].at, [("late", "1")]);
     set.expect(&written);

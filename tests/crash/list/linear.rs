@@ -1,6 +1,6 @@
 //! Checks the history of one list for linearizability.
 //!
-//! It goes through requests and replies in order of time, and keeps every possibility: what the list holds, and which of the
+//! The check goes through requests and replies in order of time, and keeps every possibility: what the list holds, and which of the
 //! operations in flight have happened. An operation without a reply may happen at any later time, or never.
 
 use std::collections::{HashSet, VecDeque};
@@ -38,7 +38,7 @@ impl Op {
         if let Op::Pop(reply) = self { reply.flatten() } else { None }
     }
 
-    /// The list afterwards, if the reply is possible on this one.
+    /// The list afterwards, if the reply is possible on this list.
     fn after(&self, list: &List) -> Option<List> {
         let mut list = list.clone();
         let fits = match self {
@@ -60,7 +60,7 @@ impl Op {
 /// A list, and the calls in flight that have happened, sorted.
 type Possible = (List, Vec<usize>);
 
-/// Fails with the place of the first call whose reply no order explains.
+/// Fails with the index of the first call whose reply no order explains.
 pub fn check(start: &List, calls: &[Call]) -> Result<(), usize> {
     let calls = &without_unseen_names(calls);
     let requests = calls.iter().enumerate().map(|(n, call)| (call.asked, false, n));
@@ -84,7 +84,7 @@ pub fn check(start: &List, calls: &[Call]) -> Result<(), usize> {
     Ok(())
 }
 
-/// Gives one name to the elements that may have been pushed and that nobody has seen, so that their order does not count.
+/// Gives one name to the elements that may have been pushed and that no client has seen, so that their order does not count.
 fn without_unseen_names(calls: &[Call]) -> Vec<Call> {
     let mut seen: HashSet<u64> = HashSet::new();
     for call in calls {

@@ -24,7 +24,7 @@ use crate::support::{
 };
 
 const CLIENTS: u64 = 5;
-/// Of the ten kinds of calls, these pop. Lower ones push, and the last one reads the length.
+/// Of the ten kinds of calls, these numbers pop. Lower ones push, and the last one reads the length.
 const POPS: Range<u64> = 4..9;
 /// The number of replies that the test awaits on each side of a fault.
 const REPLIES: usize = 150;
@@ -148,7 +148,7 @@ fn the_replies_about_a_list_fit_one_order_through_kills_of_the_primary() {
             if round % 2 == 0 {
                 set[old].kill();
             } else {
-                // The primary makes edits that nobody else gets, and the next one takes them back.
+                // The primary makes edits that no other node gets, and the next primary undoes them.
                 followers.iter().for_each(|node| set[*node].kill());
                 eventually(|| has_unwritten_edits(&set[old]));
                 set[old].kill();

@@ -34,7 +34,7 @@ struct State {
 
 struct Thread {
     gate: &'static Gate,
-    /// Its `pthread_t`. A thread that joins it waits with this key.
+    /// The thread's `pthread_t`. A thread that joins it waits with this key.
     handle: usize,
     wait: Option<Wait>,
 }
@@ -87,7 +87,7 @@ pub(crate) fn start(seed: u64) {
     OWN.set(Some(first));
 }
 
-/// Lets no other thread run any more. Returns the trace.
+/// Stops scheduling the other threads. Returns the trace.
 pub(crate) fn stop() -> u64 {
     OWN.set(None);
     // A deadlock is reported under the lock.

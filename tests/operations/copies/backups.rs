@@ -69,7 +69,7 @@ fn a_reader_of_the_last_release_keeps_the_log_while_it_loads_a_snapshot() {
     let get = |target: &str| node.client().ok("GET", target, &[("emberkeep-format", "3")], b"").unwrap();
     get("/v1/log/snapshot");
     get(&format!("/v1/log/snapshot/{}/0", names_in(&node, "snap")[0]));
-    // No event marks a lease that does not end.
+    // No event shows that a lease has not ended, so the test sleeps.
     thread::sleep(BEYOND_A_LEASE);
     assert!(outdate_log(&node)());
 }
@@ -107,7 +107,7 @@ fn restored_data_that_exceeds_the_limit_is_evicted_only_with_an_explicit_policy(
     let (mut alone, mut set) = (site.node("alone", &[TOO_LOW]), Cluster::plan(site, &[3], &[TOO_LOW]));
     for node in [&mut alone, &mut set[0]] {
         restore(node);
-        // A supervisor would start it again.
+        // A supervisor would restart the node.
         for _ in 0..2 {
             node.refused().is(2, &["no key was evicted", "--eviction noeviction"]);
         }

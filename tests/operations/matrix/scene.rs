@@ -35,7 +35,7 @@ pub struct Scene {
     pub tool: Option<Process>,
     command: Option<String>,
     pub cluster: Cluster,
-    /// It never runs. Tools use its host and its disk.
+    /// A node that never runs. Tools use its host and its disk.
     pub operator: Node,
     pub source: usize,
     /// The primary comes first. The operator receives a backup.
@@ -224,7 +224,7 @@ impl Scene {
             let status = client.json("/cluster/status");
             let remedy = operations(&status).iter().find_map(|listed| listed["remedy"].as_str());
             named_at = remedy.and(named_at.or_else(|| Some(Instant::now())));
-            // Only these need an operator once the fault has ended.
+            // Only these operations need an operator once the fault has ended.
             if let (Some(remedy), Row::Recovery | Row::Upgrade) = (remedy, self.row)
                 && named_at.take_if(|at| at.elapsed() > 2 * REPLY_MAX).is_some()
             {

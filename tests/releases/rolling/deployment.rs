@@ -19,7 +19,7 @@ use crate::support::{
 };
 
 pub const SLOTS: u64 = 16_384;
-/// For a step that may copy all data.
+/// The timeout of a step that may copy all data.
 pub const PATIENCE: Duration = Duration::from_secs(300);
 /// With `BULK_LEN`, well above the 16 MiB of entries that a leader keeps for a follower.
 const BULK_WRITES_PER_SET: usize = 100;
@@ -29,7 +29,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The loads are dropped before the nodes.
 pub struct Deployment {
-    /// Its book also has the writes of the steps.
+    /// The writer of strings, whose book also has the writes of the steps.
     strings: Writer,
     collections: Load<Added>,
     /// The acknowledged elements of a load that has ended.
@@ -46,7 +46,7 @@ pub fn members(set: usize) -> [usize; 3] {
     [0, 1, 2].map(|member| 3 * set + member)
 }
 
-/// Overrides the longer timeout of the fixture. Release 84258ad has no such flag, and ignores the variable.
+/// Overrides the longer timeout of the fixture. Preview 2 has no such flag, and ignores the variable.
 pub fn keep_default_election_timeout(node: &mut Node) {
     node.variables.push(("EMBERKEEP_ELECTION_TIMEOUT".into(), format!("{}ms", ELECTION_TIMEOUT.as_millis())));
 }
@@ -113,7 +113,7 @@ impl Deployment {
         self.settle();
     }
 
-    /// Requires a true handover, not an election after a failed one. It retries only beside a release before 0.2.0, whose leader
+    /// Requires a true handover, not an election after a failed one. Retries only beside a release before 0.2.0, whose leader
     /// sometimes campaigns against its successor.
     pub fn hand_over(&mut self, from: usize, to: usize) {
         wait_for("a handover", || {
@@ -211,7 +211,7 @@ impl Deployment {
                 book.judge(&ack.key, &read).expect(&what);
             }
         }
-        // Also the refused writes, which must be absent.
+        // Also checks the refused writes, which must be absent.
         book.wait_on(self.nodes[0].at);
     }
 
@@ -220,7 +220,7 @@ impl Deployment {
         self.collections.wait_for_progress();
     }
 
-    /// Does nothing if it leads already. A loaded machine can cause an election at any time.
+    /// Makes this node the leader, unless it leads already. A loaded machine can cause an election at any time.
     fn make_leader(&self, node: usize) {
         println!("node{node} leads");
         self.nodes[node].insist("POST", &format!("/cluster/primary?name=node{node}"), b"");

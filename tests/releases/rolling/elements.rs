@@ -19,7 +19,7 @@ const COLLECTIONS_PER_WRITER: usize = 2 * ADDITIONS.len();
 
 /// An acknowledged element.
 pub struct Added {
-    /// A command that finds it.
+    /// A command that finds the element.
     read: String,
     /// A part of the reply that is missing without the element.
     proof: String,
@@ -40,7 +40,7 @@ pub fn adder(at: Endpoint, api_key: String) -> impl FnMut(usize, usize) -> Optio
 }
 
 impl Added {
-    /// Waits until all three members of one set have it. Other sets redirect.
+    /// Waits until all three members of one set have the element. Other sets redirect.
     pub fn wait_on_one_set(&self, nodes: &mut [Client]) {
         wait_for(&self.read, || {
             let replies = Vec::from_iter(nodes.iter_mut().map(|node| node.say(&self.read).to_string()));

@@ -1,6 +1,6 @@
 //! Upgrades from the binary of a release, node by node, under load, with TLS and keys. No acknowledged write is lost.
 //!
-//! The baselines are 3ec12258 (format version 3), 23ada547 (version 2) and 84258ad (version 1).
+//! The baselines are 0.2.0 (format version 3), preview 3 (version 2) and preview 2 (version 1).
 //! If the release has collections, the load writes them too. Otherwise they must be refused until its last node is upgraded.
 //!
 //! ```sh

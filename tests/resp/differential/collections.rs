@@ -84,7 +84,7 @@ impl Pair {
         }
     }
 
-    /// Ours runs first, because Valkey follows its random choices.
+    /// Our server runs first, because Valkey follows its random choices.
     fn together(&mut self, commands: Vec<Words>) {
         self.tell_both("MULTI");
         let queued: Vec<Value> = commands.iter().map(|args| self.ours.run(args)).collect();
@@ -131,7 +131,7 @@ impl Pair {
         let error = |reply: &Value| if reply.is_error() { reply.text() } else { String::new() };
         let kind = format!("{} {} {}", name(args), error(ours), error(theirs));
         let (ours, theirs) = (ours.to_string(), theirs.to_string());
-        // Long replies are shown from shortly before the place where they part.
+        // Long replies are shown from shortly before the place where they differ.
         let same = ours.bytes().zip(theirs.bytes()).take_while(|(a, b)| a == b).count();
         let [ours, theirs] =
             [ours, theirs].map(|text| brief(text.get(same.saturating_sub(60)..).unwrap_or(&text)));
@@ -205,7 +205,7 @@ impl Pair {
         Some(())
     }
 
-    /// Also, each server makes the same of the other's `DUMP`.
+    /// Compares a stream, and checks that both servers restore each other's `DUMP` alike.
     fn compare_stream(&mut self, key: &[u8]) -> Option<()> {
         let info = |key| [&b"XINFO"[..], b"STREAM", key, b"FULL", b"COUNT", b"0"];
         let original = self.read(&info(key))?;

@@ -15,7 +15,7 @@ const INSTANTS_FROM_SECONDS: i64 = 4_000_000_000;
 /// What Valkey runs for one of our commands.
 pub struct Mirror {
     pub commands: Vec<Words>,
-    /// The place of the command itself. If it is not the first, the first returns all that it may choose from.
+    /// The index of the command itself. If that is not 0, the first command returns all candidates for its choice.
     at: usize,
 }
 

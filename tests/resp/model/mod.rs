@@ -143,7 +143,7 @@ impl World {
                 self.pass(span);
             }
             match self.below(200) {
-                // It overlaps with the next commands, or with the kill. It is refused while another one runs.
+                // The snapshot overlaps with the next commands, or with the kill. It is refused while another one runs.
                 0 | 1 => drop(self.clients[0].say("BGSAVE")),
                 2 => self.save(),
                 _ => {}
@@ -206,7 +206,7 @@ fn same(what: &str, reply: &Value, expected: &Value) -> Verdict {
     if reply == expected { Ok(()) } else { Err(format!("{what}\n  model {expected}\n  ours  {reply}")) }
 }
 
-/// Runs until `done` returns true. It gets the number of rounds and the time that has passed.
+/// Runs until `done` returns true. `done` gets the number of rounds and the time that has passed.
 fn run(seed: u64, done: impl Fn(u64, Duration) -> bool) {
     let mut world = World::new(seed);
     let mut rounds = 0;
@@ -226,7 +226,7 @@ fn every_reply_is_that_of_the_model_through_kills_and_a_day_of_the_clock() {
 #[test]
 #[ignore = "takes minutes: .ci/run model, or by hand with EMBERKEEP_MODEL_SECONDS and EMBERKEEP_SEED"]
 #[expect(clippy::disallowed_methods, reason = "it goes on as long as it was given time")]
-fn every_reply_is_that_of_the_model_for_as_long_as_it_is_given() {
+fn every_reply_matches_the_model_in_a_long_run() {
     let seconds = number("EMBERKEEP_MODEL_SECONDS").unwrap_or(60);
     let until = Instant::now() + Duration::from_secs(seconds);
     run(seed(), |_, _| Instant::now() > until);

@@ -1,4 +1,4 @@
-//! What the commands do, on the collections of the standard library.
+//! A model of the commands, built on the collections of the standard library.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -59,7 +59,7 @@ pub struct Model {
 /// A reply, or the text of an error.
 type Reply = Result<Value, &'static str>;
 
-/// The collection of this type at a key. It is created empty, and removed after the command if it still is.
+/// The collection of this type at a key. The collection is created empty, and removed after the command if it still is.
 macro_rules! open {
     ($model:expr, $key:expr, $type:ident) => {{
         let empty = Held { data: Data::$type(Default::default()), deadline: None };

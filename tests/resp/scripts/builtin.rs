@@ -1,4 +1,4 @@
-//! The digests for which release 84258ad answers `EVALSHA` without `SCRIPT LOAD`.
+//! The digests for which preview 2 answers `EVALSHA` without `SCRIPT LOAD`.
 
 use crate::resp::{answers::check, fixture::Local};
 
@@ -33,7 +33,7 @@ const CALLS: &str = "
     8ea6e48df388afce4cf94bd1d5c9d404a11d183b 1 n* | :2";
 
 #[test]
-fn they_answer_as_before_even_after_a_flush() {
+fn builtin_digests_answer_as_before_even_after_a_flush() {
     let server = Local::in_memory();
     let mut client = server.connect();
     client.say("SCRIPT FLUSH");

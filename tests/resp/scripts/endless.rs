@@ -267,7 +267,7 @@ fn a_table_of_colliding_strings_is_resized_in_time() {
     });
     let keys: Vec<_> = colliding.take(48_000).collect();
     let mut sandbox = Sandbox::start();
-    // A library keeps the full table between calls, so the time limit need not cover its making.
+    // A library keeps the full table between calls, so the time limit need not cover building it.
     let code = "#!lua name=l
         local t = {}
         redis.register_function('pad', function(_, args) for n = 1, 2^18 - 48000 do t['f' .. n] = args[1] end return 1 end)

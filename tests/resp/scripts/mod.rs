@@ -175,7 +175,7 @@ fn scripts_find_what_libraries_probe_for() {
     assert_eq!(crate::support::client::rest(&mut client).unwrap(), b"+a\xff\r\n+OK\r\n");
 }
 
-/// Keys that collide lie in a table in the order of their insertion.
+/// Keys that collide appear in a table in insertion order.
 #[test]
 fn every_byte_of_a_string_changes_its_hash() {
     let server = Local::in_memory();

@@ -199,7 +199,7 @@ fn nothing_that_a_script_does_reaches_the_next_one() {
 #[test]
 fn another_thread_can_kill_a_script() {
     let server = Node::start(&["--memory-only", "--resp-threads", "2", "--script-time", "1h"]);
-    // Connections are dealt to the threads in turns.
+    // Connections are assigned to the threads round-robin.
     let (mut spinning, mut other) = (server.connect(), server.connect());
     assert!(other.say("SCRIPT KILL").text().starts_with("NOTBUSY"));
     thread::scope(|scope| {

@@ -26,7 +26,7 @@ use crate::{
 const PATIENCE: Duration = Duration::from_millis(300);
 const SESSIONS_KEPT: usize = 60;
 
-/// Each has its own connection, because a refused or held request can hide the next one.
+/// Each activity has its own connection, because a refused or held request can hide the next one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Activity {
     Read,
@@ -140,7 +140,7 @@ impl Session {
         })
     }
 
-    /// The step from which it must neither change anything nor read a new stamp.
+    /// The step from which the session must neither change anything nor read a new stamp.
     fn barred(&self, oracle: &Oracle) -> Option<u64> {
         self.purpose.revoked.or(oracle.credentials[self.purpose.credential].deleted)
     }

@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub enum Role {
     /// A member of the first set, or a single primary.
     Member,
-    /// It becomes a member when the deployment settles.
+    /// A node that becomes a member when the deployment settles.
     Spare,
     Replica,
     SecondSet,
