@@ -50,7 +50,7 @@ impl Loader {
             SocketAddr::from(([0; 4], 0)),
             node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect()),
         );
-        // As a sentinel, which leaves the messages and the changes of the node to the real port.
+        // Runs as a sentinel, so that the node's messages and changes go to the real port.
         let shared = Shared::new(
             node,
             Arc::new(Budget::new(0)),
@@ -145,7 +145,7 @@ fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     let mut own = Reply::new(&mut out, Proto::Two);
     own.limit(Some(keys.reply_len_max()));
     script::run::run(keys, args, &mut own)?;
-    // It may have failed only here, and then some of its writes are missing.
+    // A failed script stops the load: it may have succeeded in Redis, and then some of its writes are missing here.
     match out.strip_prefix(b"-") {
         Some(why) => Err(Fail::Text(String::from_utf8_lossy(why).trim_end().to_owned().into())),
         None => Ok(()),

@@ -10,17 +10,17 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// The longest pause, so that its end is an instant.
+/// The longest pause, so that its end fits into an `Instant`.
 const SPAN_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 #[derive(Debug, Default)]
 pub struct Pause {
-    /// Spares commands the lock and the clock.
+    /// Lets commands skip the lock and the clock while there is no pause.
     may_be_on: AtomicBool,
     ends: watch::Sender<Ends>,
 }
 
-/// Until when all commands wait, and those that may write.
+/// When the pause ends for all commands, and for commands that may write.
 #[derive(Clone, Copy, Debug, Default)]
 struct Ends {
     all: Option<Instant>,
@@ -51,7 +51,7 @@ impl Pause {
             return false;
         }
         let (ends, now) = (self.ends.borrow(), Some(Instant::now()));
-        // Under the lock, so that it cannot undo the beginning of another pause.
+        // Stored under the lock, so that it cannot undo the start of another pause.
         self.may_be_on.store(ends.writes > now, Ordering::Relaxed);
         ends.all > now || ends.writes > now && may_write()
     }

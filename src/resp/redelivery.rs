@@ -1,7 +1,7 @@
 //! `--redeliver`: an element that is popped from a list survives the loss of its reply.
 //!
 //! The frame of the pop also stores the element in a hash of a hidden namespace, under the same key and so in the same slot. The
-//! connection deletes that copy once the reply has left. Any copy that no connection of this process answers for is a leftover:
+//! connection deletes that copy once the reply is sent. Any copy that no connection of this process owns is a leftover:
 //! of a closed connection, a crash, an earlier primary or an earlier owner of the slot. It is pushed back to the end that it came from.
 //!
 //! ```text
@@ -29,9 +29,9 @@ use crate::{
 
 /// The namespace of the copies.
 const HIDDEN: u16 = DATABASES;
-/// The interval of looking for leftovers.
+/// The interval between checks for leftovers.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Elements that one transaction pushes back, and keys of one page of a scan.
+/// The most elements that one transaction pushes back, and the most keys in one page of a scan.
 const BATCH: usize = 1000;
 const BATCH_BYTES: usize = 1 << 20;
 /// When writes stop, replies have this long to leave before their elements count as undelivered.
@@ -58,7 +58,7 @@ pub struct Ticket {
     of: Arc<Redelivery>,
     key: Vec<u8>,
     number: u64,
-    /// The beginning of their fields, and their number.
+    /// The common prefix of the copies' fields, and the number of copies.
     prefix: Vec<u8>,
     count: u32,
 }
@@ -236,7 +236,7 @@ impl Redelivery {
         node.wait_for(barrier).await.map(|()| kept)
     }
 
-    /// `is_stopped`: it writes despite the stop, and also takes the copies that a connection still answers for.
+    /// Pushes back the copies of a key. With `is_stopped` it writes despite the stop, and includes copies that a connection owns.
     async fn push_back(
         &self,
         node: &Arc<Node>,
@@ -341,7 +341,7 @@ fn entries(node: &Node) -> Result<Vec<Entry>, Error> {
 pub struct Undelivered(Vec<Entry>);
 
 impl Undelivered {
-    /// Blocks.
+    /// Reads the copies of a node. Blocks the thread.
     pub fn read(node: &Node) -> Result<Undelivered, Error> {
         node.engine()
             .load_each(entries(node)?)
@@ -350,7 +350,7 @@ impl Undelivered {
             .map_err(Error::from_engine)
     }
 
-    /// By the key of a list in this database: the elements that belong before it and behind it, in the order of the list.
+    /// The copies of a database by list key: the elements that belong before the list and after it, in list order.
     pub fn of(&self, database: u16) -> BTreeMap<&[u8], [Vec<&[u8]>; 2]> {
         let lists = self.0.iter().filter_map(|entry| {
             let copies = entry.collection(UnixMillis(0))?;

@@ -18,7 +18,7 @@ impl fmt::Debug for Renames {
 }
 
 impl Renames {
-    /// `None` for a name that has its usual meaning, and `Some(None)` for one that has none any more.
+    /// Looks up a name: `None` if it has its usual meaning, `Some(None)` if it no longer names a command.
     #[inline]
     fn get(&self, name: &[u8]) -> Option<Option<&'static str>> {
         self.0.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, original)| *original)
@@ -49,7 +49,7 @@ impl Renames {
         self.get(original.as_bytes()).is_some() && self.0.iter().all(|(_, known)| *known != Some(original))
     }
 
-    /// `None` restores the usual meaning of the name.
+    /// Sets the meaning of a name. `None` restores its usual meaning.
     pub(super) fn set(&mut self, name: &[u8], meaning: Option<Option<&'static str>>) {
         self.0.retain(|(known, _)| !known.eq_ignore_ascii_case(name));
         self.0.extend(meaning.map(|meaning| (name.to_vec(), meaning)));

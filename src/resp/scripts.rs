@@ -12,7 +12,7 @@ use std::{
 use super::lua::Source;
 use crate::sync::{Mutex, MutexGuard};
 
-/// Scripts that only `EVAL` has sent. Some programs make a new text for each call.
+/// The most cached scripts that only `EVAL` has sent. Some programs generate a new text for each call.
 const EVALUATED_MAX: usize = 500;
 const COUNT_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Default)]
 pub struct Scripts {
     cache: Mutex<Cache>,
-    /// Scripts and functions that are running.
+    /// The number of scripts and functions that are running.
     pub running: AtomicUsize,
     /// Counts the calls of `SCRIPT KILL`.
     pub kills: Arc<AtomicU64>,
@@ -31,14 +31,14 @@ struct Cache {
     by_digest: HashMap<String, Kept>,
     evaluated: usize,
     bytes: usize,
-    /// Counts the uses.
+    /// A logical clock that advances at each use.
     clock: u64,
 }
 
 #[derive(Debug)]
 struct Kept {
     source: Arc<Source>,
-    /// By `SCRIPT LOAD`.
+    /// The script came from `SCRIPT LOAD`.
     is_loaded: bool,
     used_at: u64,
 }
@@ -48,7 +48,7 @@ impl Scripts {
         self.cache.lock()
     }
 
-    /// `digest` is in lower case.
+    /// Looks up a script by its digest, which must be in lower case.
     pub fn get(&self, digest: &str) -> Option<Arc<Source>> {
         let cache = &mut *self.lock();
         let kept = cache.by_digest.get_mut(digest)?;
@@ -57,7 +57,7 @@ impl Scripts {
         Some(kept.source.clone())
     }
 
-    /// Makes room by dropping the least recently used ones, first those of `EVAL`.
+    /// Adds a script. Makes room by dropping the least recently used scripts, those of `EVAL` first.
     pub fn add(&self, source: Arc<Source>, is_loaded: bool) {
         let mut cache = self.lock();
         let is_loaded = cache.remove(&source.digest).is_some_and(|kept| kept.is_loaded) || is_loaded;
@@ -80,7 +80,7 @@ impl Scripts {
         *self.lock() = Cache::default();
     }
 
-    /// Their number, and their bytes.
+    /// The number of cached scripts, and their total bytes.
     pub fn size(&self) -> (usize, usize) {
         let cache = self.lock();
         (cache.by_digest.len(), cache.bytes)

@@ -32,7 +32,7 @@ const EMPTY: [&str; 9] =
     ["array", "bloom", "cms", "cuckoo", "json", "search", "tdigest", "timeseries", "topk"];
 
 impl Categories {
-    /// `name`: in lower case, without `@`.
+    /// Parses the name of a category, in lower case and without `@`.
     pub fn parse(name: &str) -> Option<Categories> {
         Categories::from_name(&name.to_ascii_uppercase())
             .or_else(|| EMPTY.contains(&name).then(Categories::empty))

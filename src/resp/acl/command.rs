@@ -38,7 +38,7 @@ use crate::{
     },
 };
 
-/// The longest rules of one `ACL SETUSER`.
+/// The maximum total length of the rules in one `ACL SETUSER`.
 const RULES_LEN_MAX: usize = 64 << 10;
 
 pub fn acl<'a>(
@@ -93,7 +93,7 @@ async fn set_user(shared: &Shared, by: &Pass, args: Args<'_>) -> Done {
                 UNMATCHED => Fail::error(format_args!("{why} starting at '{rule}'.")),
                 _ => Fail::error(format_args!("Error in ACL SETUSER modifier '{rule}': {why}")),
             })?;
-            // `ACL LIST` could not show where such a selector ends. One from a file must not block a revocation.
+            // `ACL LIST` could not show where such a selector ends. One that a file defined must not block a revocation.
             let is_known = |rules| users.all.get(name).is_some_and(|old| old.selectors.contains(rules));
             if user.selectors.iter().skip(1).any(|rules| rules.contains(") ") && !is_known(rules)) {
                 return Err(Fail::error(

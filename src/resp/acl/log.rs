@@ -11,7 +11,7 @@ use crate::{
     sync::{Mutex, MutexGuard},
 };
 
-/// The same refusal within this time is counted, if it is among so many last entries.
+/// A repeated refusal is added to an earlier entry if that is this recent, and among the last `GROUPED_AMONG` entries.
 const GROUPED_MS: u64 = 60_000;
 const GROUPED_AMONG: usize = 10;
 const NAME_LEN_MAX: usize = 1024;
@@ -41,7 +41,7 @@ struct Entry {
 
 #[derive(Debug)]
 pub struct AclLog {
-    /// The newest first, and the next id.
+    /// The entries, newest first, and the next id.
     entries: Mutex<(VecDeque<Entry>, u64)>,
     pub len_max: AtomicUsize,
 }
@@ -53,7 +53,7 @@ impl Default for AclLog {
 }
 
 impl AclLog {
-    /// `client`: its line in `CLIENT LIST`.
+    /// Records a refusal. `client` is the client's line in `CLIENT LIST`.
     pub fn add(&self, refusal: Refusal, client: String, UnixMillis(now): UnixMillis) {
         let (entries, next_id) = &mut *self.lock();
         let same = entries

@@ -38,18 +38,18 @@ use crate::{
     },
 };
 
-/// Why a request is refused. Of several selectors, the one with the latest of these is reported.
+/// Why a request is refused. If several selectors refuse it, the variant that is declared last is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denial<'a> {
-    /// `None`: all of them.
+    /// The database is not permitted. `None`: the request needs all databases.
     Database(Option<i64>),
-    /// With the role that an API key needs.
+    /// The command is not permitted. Holds the role that an API key needs for it.
     Command(Right),
     Key(&'a [u8]),
     Channel(&'a [u8]),
     /// This option of `SORT` could read any key.
     SortPattern(&'static str),
-    /// It could leave the part of the data that an API key is for.
+    /// The request could reach data outside the part that the API key is limited to.
     Unconfined,
 }
 
@@ -155,7 +155,7 @@ impl<'a> Request<'a> {
         full_name(self.command.name, self.subcommand())
     }
 
-    /// `part`: the API key, if it is limited.
+    /// Checks the request against one selector. `part` is the API key, if it is limited.
     fn check(self, selector: &Selector, part: Option<&Grant>) -> Decision<'a> {
         let (Request { command, args, .. }, subcommand) = (self, self.subcommand());
         let categories = categories::of(command, subcommand);
@@ -185,7 +185,7 @@ impl<'a> Request<'a> {
     fn check_databases(self, selector: &Selector, categories: Categories) -> Decision<'a> {
         let (Request { command, args, .. }, check) =
             (self, |number| require(selector.has_database(number), Denial::Database(Some(number))));
-        // The command itself refuses what is no number.
+        // The command itself refuses an argument that is not a number.
         let named = |at: usize| args.get(at).and_then(number::integer).map_or(Ok(()), check);
         match command.name {
             _ if selector.has_all_databases() => return Ok(()),
@@ -208,7 +208,7 @@ impl<'a> Request<'a> {
         check(self.database.into())
     }
 
-    /// `uses`: that of the first key, and last that of the others.
+    /// Checks the keys of the request. `uses` has the use of each key in order; its last element covers all further keys.
     fn check_keys(self, selector: &Selector, uses: &[KeyUse]) -> Decision<'a> {
         let Request { command, args, .. } = self;
         if let Some(others) = uses.last().filter(|used| **used != KeyUse::Channel) {
@@ -310,7 +310,7 @@ impl<'a> Request<'a> {
         require(is_confined, Denial::Unconfined)
     }
 
-    /// For a user the text is that of Valkey. `names_object`: as in `ACL DRYRUN`.
+    /// The message for a denial. For a user it is Valkey's text. `names_object` names the key or channel, as `ACL DRYRUN` does.
     pub fn explain(self, permissions: &Permissions, denial: Denial<'_>, names_object: bool) -> String {
         let (user, command) = (&permissions.name, self.name());
         if let Some(grant) = &permissions.api_key {

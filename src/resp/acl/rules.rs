@@ -24,7 +24,7 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
                                   effect. Try 'resetchannels' to start with an empty list of channels";
 
 bitflags::bitflags! {
-    /// What is done to a key. Its existence, type and size need neither.
+    /// The access to a key. Reading its existence, type or size needs neither flag.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct KeyAccess: u8 {
         const READ = 1;
@@ -32,13 +32,13 @@ bitflags::bitflags! {
     }
 }
 
-/// The default permits nothing.
+/// The permissions of a user or an API key. The default permits nothing.
 #[derive(Debug, Default, PartialEq)]
 pub struct Permissions {
     pub name: String,
-    /// One of them must permit a whole request.
+    /// A single selector must permit the whole request.
     pub selectors: Vec<Selector>,
-    /// The API key that they stand for.
+    /// The API key that these permissions come from, if any.
     pub api_key: Option<Arc<Grant>>,
     pub is_unlimited: bool,
 }
@@ -116,11 +116,11 @@ impl CommandRule {
 pub struct Selector {
     /// The commands before any rule: `Anyone` is `-@all`, and `Admin` is `+@all`.
     base: Right,
-    /// The last one that matches decides.
+    /// The rules for commands. The last one that matches decides.
     commands: Vec<CommandRule>,
     keys: IndexMap<Vec<u8>, KeyAccess>,
     channels: IndexSet<Vec<u8>>,
-    /// `None`: all.
+    /// The permitted databases. `None` permits all.
     databases: Option<BTreeSet<i64>>,
 }
 
@@ -137,7 +137,7 @@ impl Default for Selector {
 }
 
 impl Selector {
-    /// Reads what `Display` has written. With a rule of a later release it permits nothing.
+    /// Parses the output of `Display`. If the text has a rule from a later release, the selector permits nothing.
     pub fn stored(text: &str) -> Selector {
         let mut selector = Selector::default();
         text.split(' ')
@@ -223,7 +223,7 @@ impl Selector {
         self.keys.get(&b"*"[..]).is_some_and(|given| given.contains(access))
     }
 
-    /// A pattern must be one of the selector's own.
+    /// Whether a channel is permitted. A pattern must equal one of the selector's patterns, unless the selector has `*`.
     pub fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         self.channels
             .iter()
@@ -268,7 +268,7 @@ impl Selector {
     }
 }
 
-/// As in `ACL LIST`.
+/// Formats the selector as `ACL LIST` shows it.
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [commands, keys, channels, databases] = self.describe();
@@ -286,7 +286,7 @@ pub fn is_separator(character: char) -> bool {
     matches!(character, '\0' | ' ' | '\t'..='\r')
 }
 
-/// Only the prefix of an API key can have bytes that need an escape.
+/// Formats a pattern as one word. Only the prefix of an API key can have bytes that need an escape.
 fn format_pattern(sign: &str, pattern: &[u8]) -> String {
     match str::from_utf8(pattern) {
         Ok(text) if !text.contains(is_separator) => format!("{sign}{text}"),
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_is_escaped_only_if_it_is_no_word() {
+    fn a_pattern_is_escaped_only_if_it_has_a_space_or_invalid_utf8() {
         let patterns = ["é".as_bytes(), b"a b", b"\xff"];
         assert_eq!(patterns.map(|pattern| format_pattern("~", pattern)), ["~é", r"~a\x20b", r"~\xff"]);
     }

@@ -5,7 +5,7 @@ use crate::resp::acl::category::Categories as C;
 
 const ADMIN: C = C::ADMIN.union(C::DANGEROUS);
 
-/// The table keeps the result in [`Command::categories`].
+/// Computes the categories of a command. The table keeps the result in [`Command::categories`].
 pub fn of_command(command: &Command) -> C {
     let by_flag = [
         (Flag::Write, C::WRITE),

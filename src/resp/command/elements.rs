@@ -1,4 +1,4 @@
-//! What hashes, sets and sorted sets have in common: scans, and random elements.
+//! Code that hashes, sets and sorted sets share: scans, and random elements.
 
 use std::collections::HashSet;
 

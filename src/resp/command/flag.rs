@@ -3,21 +3,21 @@
 /// A flag of redis-server, or from `Consumes` on one of our own. `movablekeys` is absent, because it follows from the positions of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag {
-    /// It may change data, so a replica refuses it.
+    /// The command may change data, so a replica refuses it.
     Write,
-    /// It reads keys, and changes none.
+    /// The command reads keys, and changes none.
     ReadOnly,
-    /// It is hidden from `MONITOR`, and usually needs an `admin` key.
+    /// The command is hidden from `MONITOR`, and usually needs an `admin` key.
     Admin,
-    /// It needs no API key.
+    /// The command needs no API key.
     NoAuth,
-    /// It may wait for elements.
+    /// The command may wait for elements.
     Blocking,
-    /// It is short: a pipeline times it together with its neighbours, and `LATENCY` reports it as `fast-command`.
+    /// The command is quick: a pipeline times it together with its neighbours, and `LATENCY` reports it as `fast-command`.
     Fast,
-    /// It never enters the slow log.
+    /// The command never enters the slow log.
     SkipSlowlog,
-    /// It adds data.
+    /// The command adds data.
     DenyOom,
     NoScript,
     Loading,
@@ -27,21 +27,21 @@ pub enum Flag {
     SkipMonitor,
     /// A request without keys is valid.
     NoMandatoryKeys,
-    /// It takes work from a queue, so its transaction may use the reserve of a full store.
+    /// The command takes work from a queue, so its transaction may use the reserve of a full store.
     Consumes,
-    /// It needs a `write` key, although it is no write itself.
+    /// The command needs a `write` key, although it is not a write itself.
     MayWrite,
-    /// It needs an `admin` key, although it is a write.
+    /// The command needs an `admin` key, although it is a write.
     AdminKey,
-    /// It only describes the server, so a `read` key is enough in spite of `Admin`.
+    /// The command only describes the server, so a `read` key is enough in spite of `Admin`.
     Describes,
-    /// It has no keys, and neither shows nor changes entries.
+    /// The command has no keys, and neither shows nor changes entries.
     NoData,
-    /// It is about all entries of the selected database.
+    /// The command covers all entries of the selected database.
     WholeDatabase,
-    /// It can write keys that it does not name, so only an unlimited user may run it.
+    /// The command can write keys that it does not name, so only an unlimited user may run it.
     AnyKey,
-    /// It begins a subscription.
+    /// The command begins a subscription.
     Subscribes,
 }
 

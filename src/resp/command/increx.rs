@@ -23,11 +23,11 @@ struct Options<'a> {
     is_float: bool,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
-    /// A result beyond a bound becomes that bound. Otherwise nothing changes.
+    /// Clamps a result to the bounds. If false, a result beyond them changes nothing.
     saturates: bool,
     expiry: Option<(Unit, &'a [u8])>,
     persists: bool,
-    /// `ENX`.
+    /// The option `ENX`: keep an existing deadline.
     keeps_deadline: bool,
 }
 
@@ -101,7 +101,7 @@ pub fn increx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// Returns whether the key was written.
+/// Adds an integer. Returns whether the key was written.
 fn add_integer(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
@@ -120,7 +120,7 @@ fn add_integer(
     Ok(is_written)
 }
 
-/// As [`add_integer`]. It computes with texts, which keeps decimal fractions exact.
+/// Adds a float, like [`add_integer`]. Computes on decimal text, which keeps decimal fractions exact.
 fn add_float(
     keys: &mut Keys<'_, '_>,
     key: &[u8],

@@ -26,44 +26,44 @@ pub enum KeySpec {
     GeoRadius {
         options_at: usize,
     },
-    /// The first half of the words behind `STREAMS`, which stands at `from` or later. The parser of the command finds them.
+    /// The first half of the words after `STREAMS`, which is at `from` or later. The parser of the command finds them.
     Streams {
         from: usize,
         find: fn(Args<'_>) -> Range<usize>,
     },
-    /// The third argument, or all behind `KEYS`.
+    /// The third argument, or all arguments after `KEYS`.
     Migrate(fn(Args<'_>) -> Range<usize>),
 }
 
 /// The kind of access that a command has to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyUse {
-    /// Reads its existence, type or size.
+    /// Reads the key's existence, type or size.
     Inspect,
     Read,
-    /// Reads it, and may change something beside its value.
+    /// Reads the key, and may change something other than its value.
     ReadAndTouch,
     Insert,
     Update,
-    /// Removes parts of it.
+    /// Removes parts of the value.
     Remove,
-    /// Reads it, and adds to it.
+    /// Reads the value, and adds to it.
     Merge,
-    /// Reads and updates it.
+    /// Reads and updates the value.
     Change,
-    /// Its options decide whether it reads or writes.
+    /// Reads or writes, depending on the command's options.
     MayChange,
-    /// Returns or moves what it removes.
+    /// Removes data, and returns or moves it.
     Take,
     Create,
     Replace,
     Delete,
-    /// It is no key, but has a slot.
+    /// The argument is a channel: not a key, but it has a slot.
     Channel,
 }
 
 impl KeyUse {
-    /// Its flags in a key specification of `COMMAND`.
+    /// The flags for this use in a key specification of `COMMAND`.
     pub fn flags(self) -> &'static [&'static str] {
         match self {
             KeyUse::Inspect => &["RO"],

@@ -1,6 +1,6 @@
 //! `MIGRATE`: sends keys to another server with `RESTORE`, and deletes them here.
 //!
-//! Redis stops all clients meanwhile. Here they go on, so a key is deleted only if it is unchanged, and is sent again otherwise.
+//! Redis blocks all clients meanwhile. Here they continue, so a key is deleted only if it is unchanged, and is sent again otherwise.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// How often a key is sent that other clients keep changing.
+/// The maximum number of attempts for a key that other clients keep changing.
 const ATTEMPTS: usize = 5;
 
 struct Options {
@@ -69,7 +69,7 @@ pub fn migrate<'a>(
         let (options, shared, namespace, owned) =
             (Options::parse(args)?, shared.clone(), session.namespace, OwnedArgs::of(args));
         let port = u16::try_from(int(&args[2])?).map_err(|_| Fail::NOT_AN_INTEGER)?;
-        // A password leaves encrypted if it has arrived so.
+        // Uses TLS if this node's HTTP address does, so that a password that arrived encrypted also leaves encrypted.
         let address = Address::new(String::from_utf8_lossy(&args[1]), port)
             .encrypted(shared.node.names().http.starts_with("https:"));
         int(&args[4])?;
@@ -97,7 +97,7 @@ struct Migration<'a> {
     options: Options,
     address: Address,
     timeout: Duration,
-    /// Connected for the first key that exists.
+    /// The connection to the target. It is opened for the first key that exists.
     target: Option<Connection>,
 }
 
@@ -145,7 +145,7 @@ impl Migration<'_> {
         ))
     }
 
-    /// Returns when no crash can take the result back.
+    /// Runs a transaction, and returns once its result is durable.
     fn transact<T>(&self, work: impl Fn(&mut Transaction<'_>) -> T) -> Result<T, Fail> {
         let (node, mut barrier) = (&self.shared.node, AckBarrier::default());
         let outcome = node.transact(&mut barrier, |tx| Ok(work(tx)))?;

@@ -24,7 +24,7 @@ use crate::{
 /// A command.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
-    /// In lower case.
+    /// The name, in lower case.
     pub name: &'static str,
     /// The number of words, including the name. Negative: the minimum.
     pub arity: i32,
@@ -40,21 +40,21 @@ pub struct Command {
     pub since: &'static str,
     pub summary: &'static str,
     pub run: Run,
-    /// It reads one key and nothing else, so it needs no lock while it works.
+    /// The command reads one key and nothing else, so it needs no lock while it works.
     pub is_lookup: bool,
 
-    /// Set by the table.
+    /// The ACL categories, which the table sets.
     pub categories: Categories,
-    /// Its position in the table.
+    /// The command's position in the table.
     pub number: usize,
 }
 
-/// On keys, in a transaction. It may be retried, and `MULTI` may queue it.
+/// A command on keys, which runs in a transaction. It may be retried, and `MULTI` may queue it.
 pub type OnKeys = fn(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done;
-/// On the connection or the server.
+/// A command on the connection or the server.
 pub type OnServer = fn(&mut Control<'_>, Args<'_>, &mut Reply<'_>) -> Done;
 
-/// On the server, with a wait.
+/// A command on the server that may wait.
 pub type Waits = for<'a> fn(
     &'a Arc<Shared>,
     &'a mut Session,
@@ -70,7 +70,7 @@ pub enum Run {
     Transaction(TransactionCommand),
     /// A script or a function. It calls other commands, so it cannot be named here.
     Script,
-    /// It waits for something, so the connection polls it after the replies of the commands before it.
+    /// A command that waits, so the connection polls it after the replies of the commands before it.
     Waits(Waits),
     /// `COMMAND`. It describes this table, so it cannot be named here.
     Listing,
@@ -95,7 +95,7 @@ impl Command {
         takes(self.arity, words)
     }
 
-    /// Runs its function in a transaction, and updates the [`QueueRole`] if it has written.
+    /// Runs the command's function in a transaction, and updates the [`QueueRole`] if it has written.
     #[inline]
     pub fn apply(
         &self,

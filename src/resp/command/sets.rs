@@ -142,7 +142,7 @@ fn members(set: &Found) -> impl Iterator<Item = &[u8]> {
     set.view().iter().map(|element| element.name)
 }
 
-/// Distinct members of at least one set.
+/// An operation on one or more sets, which returns distinct members.
 type Operation = fn(&[Found]) -> Vec<&[u8]>;
 
 fn intersection(sets: &[Found]) -> impl Iterator<Item = &[u8]> {
@@ -154,7 +154,7 @@ fn intersection(sets: &[Found]) -> impl Iterator<Item = &[u8]> {
 
 fn difference(sets: &[Found]) -> Vec<&[u8]> {
     let (first, others) = sets.split_first().expect("there is a key");
-    // Each other set costs the smaller of its size and that of the first, so many small ones stay cheap.
+    // Each other set costs at most its own size or that of the first set, whichever is smaller, so many small sets stay cheap.
     let (small, large): (Vec<_>, Vec<_>) =
         others.iter().partition(|set| set.view().len() < first.view().len());
     let removed: HashSet<_> = small.into_iter().flat_map(members).collect();

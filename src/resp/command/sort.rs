@@ -27,7 +27,7 @@ pub const COMMANDS: &[Command] = commands! {
     "sort_ro" -2 KeySpec::Sort => Read, "generic" "7.0.0" [ReadOnly] Run::Keys(sort_ro), "Returns the sorted elements of a list, a set or a sorted set.";
 };
 
-/// What `BY` and `GET` make of an element.
+/// How `BY` and `GET` map an element to a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pattern<'a> {
     /// `#`: the element itself.
@@ -125,14 +125,14 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Reads what patterns name. Patterns multiply what a request makes the server hold, so that memory has a limit.
+/// Reads the values that patterns name. Patterns multiply the memory that a request holds, so that memory is limited.
 struct Lookup<'k, 'a, 'n> {
     keys: &'k mut Keys<'a, 'n>,
     held: usize,
 }
 
 impl Lookup<'_, '_, '_> {
-    /// `None` if the key or the field is absent, or the key has another type.
+    /// The value that a pattern names; `None` if the key or the field is absent, or the key has another type.
     fn get(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Vec<u8>>, Fail> {
         let (key, field) = match pattern {
             Pattern::Element => return Ok(Some(element.to_vec())),
@@ -187,7 +187,7 @@ fn run(mut options: Options<'_>, keys: &mut Keys<'_, '_>, key: &[u8], reply: &mu
             .filter(|view| !matches!(view.data_type(), DataType::Hash | DataType::Stream))
             .ok_or(Fail::WRONG_TYPE)?,
     };
-    // A set has no order to keep, and what is stored should not depend on its layout.
+    // A set has no order to keep, and the stored result should not depend on its layout.
     if options.keeps_order && source.data_type() == DataType::Set {
         match options.store {
             Some(_) => (options.keeps_order, options.is_alpha, options.by) = (false, true, None),

@@ -26,12 +26,12 @@ use crate::{
 
 /// A client is stuck if it has read nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_millis(100);
-/// Requests of this many bytes wait in any case.
+/// Up to this many bytes of requests always wait until the replies are sent.
 const AHEAD_MIN: usize = 1 << 20;
 /// Requests are kept in pieces of about this many bytes.
 const PIECE_LEN: usize = 64 << 10;
 
-/// How far [`Backlog::send`] goes.
+/// When [`Backlog::send`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     /// All replies are sent.
@@ -59,7 +59,7 @@ pub struct Backlog {
     shared: Arc<Shared>,
     client: Arc<Client>,
     replies: VecDeque<Vec<u8>>,
-    /// Bytes of the first of them that are sent.
+    /// Bytes of the first reply buffer that are already sent.
     sent: usize,
     reply_bytes: usize,
     requests: VecDeque<Vec<u8>>,
@@ -109,7 +109,7 @@ impl Backlog {
         self.replies.is_empty() && self.requests.is_empty()
     }
 
-    /// Moves replies to its end.
+    /// Moves replies to the end of the backlog.
     pub fn add(&mut self, replies: &mut Vec<u8>) {
         if !replies.is_empty() {
             self.reply_bytes += replies.len();
@@ -127,7 +127,7 @@ impl Backlog {
         Some(piece.len())
     }
 
-    /// `may_receive`: the client has authenticated.
+    /// Sends replies up to `until`. Receives requests meanwhile only if `may_receive`, which means that the client has authenticated.
     ///
     /// # Errors
     /// `TimedOut` if no byte moves for the stall deadline; other kinds if the connection is lost.
@@ -187,7 +187,7 @@ impl Backlog {
         Poll::Ready(Ok(()))
     }
 
-    /// A client that reads without a pause holds one batch of replies, for a moment. That does not count.
+    /// Reports the backlog to the budget, if the client was stuck. A client that keeps reading holds only one batch, briefly.
     fn count(&self) {
         if self.was_stuck {
             let bytes = if self.client.is_killed() { 0 } else { self.reply_bytes + self.request_bytes };

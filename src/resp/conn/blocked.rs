@@ -1,6 +1,6 @@
 //! A client that waits for elements, in `BLPOP` or another blocking command.
 //!
-//! Its request stays at the front of the connection's input, and runs again whenever it may succeed or has to fail. Meanwhile the
+//! The request stays at the front of the connection's input, and runs again whenever it may succeed or has to fail. Meanwhile the
 //! connection is read, so a client that has gone takes no element.
 
 use std::{
@@ -43,7 +43,7 @@ pub struct Blocked {
     turn: Turn,
 }
 
-/// Tells the writes that let blocked clients go first to look again.
+/// When dropped, wakes the writes that wait for blocked clients to go first.
 #[derive(Debug)]
 struct Turn(Arc<Notify>);
 
@@ -82,7 +82,7 @@ impl Blocked {
 
     /// Resolves when the command is to run again.
     pub async fn woken(&mut self, shared: &Shared) -> Blocking {
-        // Another client may have taken what this one was woken for.
+        // Another client may have taken the element that this one was woken for.
         self.turn.0.notify_waiters();
         loop {
             let now = Instant::now();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-/// Scripts can make up any number of codes.
+/// The most error codes that are counted, because scripts can make up any number of them.
 const CODES_MAX: usize = 128;
 const CODE_LEN_MAX: usize = 32;
 

@@ -36,7 +36,7 @@ impl Drop for ByClient {
     }
 }
 
-/// Who listens to the changes of keys.
+/// The listeners for changes of keys.
 #[derive(Debug)]
 pub struct Changes {
     pub notifications: Notifications,

@@ -35,7 +35,7 @@ pub struct Mode {
     /// Whether a read is tracked only after `CLIENT CACHING YES`, or unless it follows `CLIENT CACHING NO`.
     pub opts_in: bool,
     pub opts_out: bool,
-    /// Its own writes are not reported.
+    /// `NOLOOP`: the client's own writes are not reported.
     pub no_loop: bool,
 }
 
@@ -83,7 +83,7 @@ impl Tracker {
 }
 
 impl State {
-    /// Tells those of these clients that still track, except the writer if it has asked for that.
+    /// Sends an invalidation to those of `clients` that still track, except to the writer if it set `NOLOOP`.
     fn tell(&mut self, hub: &Hub, key: &Arc<[u8]>, clients: &[u64], writer: u64) {
         for id in clients {
             if let Some(tracker) =
@@ -119,7 +119,7 @@ impl Tracking {
         self.is_on.store(true, Ordering::SeqCst);
     }
 
-    /// Its keys stay until they change, or until the last client ends.
+    /// Stops tracking for a client. Its keys stay until they change, or until the last client stops.
     pub fn end(&self, id: u64) {
         let mut state = self.lock();
         state.trackers.remove(&id);
@@ -130,7 +130,7 @@ impl Tracking {
         }
     }
 
-    /// Whether the last invalidation of a client has not found the client that it goes to.
+    /// Whether the last invalidation for a client failed to find its redirect target.
     pub fn is_broken(&self, id: u64) -> bool {
         self.lock().trackers.get(&id).is_some_and(|tracker| tracker.is_broken)
     }
@@ -145,7 +145,7 @@ impl Tracking {
     pub fn note(&self, id: u64, keys: &[&[u8]]) {
         let state = &mut *self.lock();
         for key in keys {
-            // Before the key is added: an invalidation must not precede its read.
+            // Evicts before the key is added, because an invalidation must not precede its read.
             if state.bytes > BYTES_MAX {
                 let count = state.keys.len().div_ceil(8);
                 for (key, clients) in Vec::from_iter(state.keys.extract_if(|_, _| true).take(count)) {
@@ -174,7 +174,7 @@ impl Tracking {
         if let Some((name, clients)) = state.keys.remove_entry(key.bytes) {
             state.bytes -= cost(&name, clients.len());
             state.tell(&self.hub, &name, &clients, writer);
-            // It was not told, and its transaction may have read the new value.
+            // A `NOLOOP` writer stays registered: it got no invalidation, and its transaction may have read the new value.
             if clients.contains(&writer)
                 && state.trackers.get(&writer).is_some_and(|tracker| tracker.mode.no_loop)
             {
@@ -192,7 +192,7 @@ impl Tracking {
         }
     }
 
-    /// Tells all clients to drop all keys. `flush`: its frame, which is reported many times.
+    /// Tells all clients to drop all keys. `flush` is the LSN of the flush, which the engine reports many times.
     pub fn invalidate_all(&self, flush: Option<Lsn>) {
         if !self.is_on() {
             return;

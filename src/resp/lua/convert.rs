@@ -15,14 +15,14 @@ use crate::resp::wire::{
     request::Args,
 };
 
-/// A table may contain itself.
+/// Limits the nesting of a reply, because a table may contain itself.
 const DEPTH_MAX: usize = 1000;
 
 /// The stack of a C function that Lua has called.
 #[derive(Debug)]
 pub(super) struct Stack(*mut lua_State);
 
-/// What a value on the stack is.
+/// A value on the stack.
 pub(super) enum Item<'a> {
     Nil,
     Boolean(bool),
@@ -74,7 +74,7 @@ impl Stack {
         self.push_array(words.len(), |stack, at| stack.push_string(&words[at]));
     }
 
-    /// `push` pushes the element with an index from 0.
+    /// Pushes an array of `len` elements. `push` pushes the element at a zero-based index.
     fn push_array(&mut self, len: usize, mut push: impl FnMut(&mut Stack, usize)) {
         self.enter_table();
         // SAFETY: see `new`. The table is below each element.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::patched::{at_each_tick, ticks, want_tick};
 
-/// What one run may use.
+/// The limits of one run.
 #[derive(Clone, Debug)]
 pub struct Budget {
     pub time: Duration,
@@ -34,7 +34,7 @@ pub enum Abort {
     Time,
     Memory,
     Killed,
-    /// The [`Server`](super::Server) knows why.
+    /// The [`Server`](super::Server) ended the script, and keeps the reason.
     ByServer,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Guard {
     held: Cell<usize>,
 }
 
-/// A buffer that counts until this is dropped.
+/// A buffer that is charged to the script until this value is dropped.
 pub(super) struct Held<'a>(&'a Guard, usize);
 
 impl Drop for Held<'_> {
@@ -66,7 +66,7 @@ impl Drop for Held<'_> {
 }
 
 impl Guard {
-    /// A guard that the interpreter asks at each tick.
+    /// Installs a guard, which the interpreter checks at each tick.
     pub fn install(lua: &Lua) -> Result<Rc<Guard>> {
         let guard = Rc::<Guard>::default();
         let own = guard.clone();
@@ -80,7 +80,7 @@ impl Guard {
         self.abort.set(None);
     }
 
-    /// Lets the script run twice as long again as it has so far, at most.
+    /// Limits the remaining time of the script to twice the time that it has run so far.
     pub fn shorten(&self) {
         if let Some(Run { budget, begun, .. }) = &mut *self.run.borrow_mut() {
             budget.time = budget.time.min(budget.spent + 3 * begun.elapsed() + Duration::from_millis(1));
@@ -124,7 +124,7 @@ impl Guard {
         bytes.iter().take_while(|byte| matches(byte) && self.check().is_ok()).count()
     }
 
-    /// Also fails if a buffer of this length could not become a Lua string. Lua does not count our buffers.
+    /// Fails if the script must end, or if a buffer of this length could not become a Lua string. Lua does not count our buffers.
     pub fn check_len(&self, len: usize) -> Result<()> {
         let is_too_long =
             self.run.borrow().as_ref().is_some_and(|run| self.held.get() + len > run.budget.memory);

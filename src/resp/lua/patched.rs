@@ -31,15 +31,15 @@ unsafe extern "C-unwind" {
     );
     /// Raises an error if the script must end.
     pub(super) fn lua_checktime(state: *mut lua_State);
-    /// Raises that error.
+    /// Raises the error that ends the script.
     pub(super) fn lua_abort(state: *mut lua_State) -> !;
     pub(super) fn lua_setreadonly(state: *mut lua_State, index: c_int, is_on: c_int);
 }
 
-/// A script has run since the last tick. Without one the thread sleeps.
+/// Whether a script has run since the last tick. If none has, the thread sleeps.
 static IS_WANTED: AtomicBool = AtomicBool::new(false);
 
-/// Starts before the first script of the process, so it also chooses the seed.
+/// The ticker thread. It starts before the first script of the process, so it also chooses the hash seed.
 static TICKER: LazyLock<Thread> = LazyLock::new(|| {
     lua_hashseed.store(RandomState::new().hash_one(0) | 1, SeqCst);
     let tick = || loop {

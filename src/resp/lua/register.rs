@@ -5,7 +5,7 @@ use mlua::{Error, Function, Lua, MultiValue, Result, Table, Value};
 use super::{guard::Guard, source::Flags};
 use crate::node::functions::{FunctionInfo, is_valid_name};
 
-/// Functions of one library.
+/// The most functions that one library may register.
 const FUNCTIONS_MAX: usize = 10_000;
 const DESCRIPTION_LEN_MAX: usize = 4096;
 
@@ -13,7 +13,7 @@ const DESCRIPTION_LEN_MAX: usize = 4096;
 #[derive(Debug)]
 pub(super) struct Registered {
     pub functions: Vec<FunctionInfo>,
-    /// By name.
+    /// The Lua functions, by name.
     pub callbacks: Table,
 }
 

@@ -26,7 +26,7 @@ use crate::{
 
 /// `redis.log` writes at most this many bytes.
 const LOGGED_MAX: usize = 1024;
-/// Longer buffers end with their script.
+/// The longest buffer that is kept for the next script.
 const KEPT_LEN_MAX: usize = 64 << 10;
 
 /// Runs the commands of a script.
@@ -40,7 +40,7 @@ pub trait Server {
     /// Whether the caller's key permits a command.
     ///
     /// # Errors
-    /// The reply, if it is no valid command.
+    /// The error reply, if the arguments are not a valid command.
     fn permits(&mut self, args: Args<'_>) -> std::result::Result<bool, &'static str>;
 }
 
@@ -147,7 +147,7 @@ pub(super) fn refusal(text: impl Into<String>) -> Error {
     Error::external(Refusal(text.into()))
 }
 
-/// Copies the arguments of a call. Returns the reply if they are no command.
+/// Copies the arguments of a call. Returns the error reply if they do not form a command.
 fn collect(guard: &Guard, stack: &Stack, args: &mut OwnedArgs) -> Result<Option<&'static str>> {
     args.clear();
     let mut len = 0;
@@ -192,7 +192,7 @@ fn log(lua: &Lua, mut values: MultiValue) -> Result<()> {
             bytes.extend(separator.iter().chain(&*word.as_bytes()).take(LOGGED_MAX - bytes.len()));
         }
     }
-    // As a field, so that it is escaped.
+    // Logs the text as a field, so that it is escaped.
     let text = String::from_utf8_lossy(&bytes).into_owned();
     match level {
         0.0 => tracing::trace!(text, "a script logs"),

@@ -11,13 +11,13 @@ pub struct Flags {
     pub no_writes: bool,
     pub no_cluster: bool,
     pub allows_cross_slot: bool,
-    /// It may use the reserve of consumers.
+    /// The script may use the memory that is reserved for consumers.
     pub allows_oom: bool,
 }
 
 impl Flags {
     /// # Errors
-    /// The first name that is no flag.
+    /// The first name that is not a flag.
     pub fn parse<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Flags, &'a str> {
         let mut is_set = [false; FLAGS.len()];
         for name in names {
@@ -32,11 +32,11 @@ impl Flags {
 #[derive(Debug)]
 pub struct Source {
     pub digest: String,
-    /// Without the shebang, but with the end of its line: errors name the right lines.
+    /// The text without the shebang. It keeps that line's break, so that errors name the right lines.
     pub body: Vec<u8>,
-    /// What precedes the body.
+    /// The text before the body.
     pub shebang: String,
-    /// `None` without a shebang.
+    /// The flags in the shebang; `None` if there is no shebang.
     pub flags: Option<Flags>,
 }
 

@@ -21,9 +21,9 @@ use crate::{
     resp::wire::{reply::Reply, request::Args},
 };
 
-/// What a state may hold between two runs, besides the memory of a run. Beyond it the state is replaced.
+/// The memory that a state may keep between runs, in addition to that of a run. Beyond it the state is replaced.
 const KEPT_MAX: usize = 32 << 20;
-/// Loaded libraries of a state.
+/// The most library instances that a state keeps.
 const INSTANCES_MAX: usize = 200;
 /// The longest text of an error.
 const ERROR_LEN_MAX: usize = 64 << 10;
@@ -37,11 +37,11 @@ const LIBRARY_CHUNK: &str = "@user_function";
 
 thread_local!(static VM: Cell<Option<Box<Vm>>> = const { Cell::new(None) });
 
-/// What to run.
+/// The script or function to run.
 #[derive(Clone, Copy, Debug)]
 pub enum Program<'a> {
     Script(&'a Source),
-    /// Each API key has its own instance of a library, because its local variables outlast a call.
+    /// A function. Each API key has its own instance of a library, because its local variables outlast a call.
     Function {
         library: &'a Arc<Library>,
         name: &'a str,
@@ -52,9 +52,9 @@ pub enum Program<'a> {
 /// Why a script has no result.
 #[derive(Debug)]
 pub enum Failure {
-    /// An error reply. What the script has done before stays.
+    /// An error reply. The script's earlier writes are kept.
     Error(String),
-    /// What it has done must be dropped.
+    /// The script was aborted, and its writes must be dropped.
     Aborted(Abort),
 }
 
@@ -80,7 +80,7 @@ pub fn run(
 }
 
 fn with_vm<T>(budget: &Budget, work: impl FnOnce(&mut Vm) -> Result<T, Failure>) -> Result<T, Failure> {
-    // After a panic it is not put back.
+    // After a panic the state is not put back.
     let mut vm = VM.take().map_or_else(|| Vm::new().map(Box::new), Ok)?;
     vm.guard.begin(budget);
     vm.lua.set_memory_limit(vm.lua.used_memory().saturating_add(budget.memory))?;
@@ -237,7 +237,7 @@ impl Vm {
         })
     }
 
-    /// Whether it is worth keeping, at least without its garbage.
+    /// Whether the state is small enough to keep, after a garbage collection if needed.
     fn is_small(&self) -> bool {
         let fits = |max| self.lua.used_memory() <= max;
         self.instances.len() <= INSTANCES_MAX

@@ -46,7 +46,7 @@ fn may_with(prefix: &str, line: &str, database: u16) -> bool {
 }
 
 #[test]
-fn a_key_for_a_part_of_the_data_stays_there() {
+fn a_limited_key_reaches_only_its_part_of_the_data() {
     for line in [
         "GET app:1",
         "MGET app:1 app:2",
@@ -188,7 +188,7 @@ fn the_last_matching_rule_decides_on_a_command() {
 }
 
 #[test]
-fn a_command_needs_the_access_that_it_has_to_each_key() {
+fn a_command_needs_read_or_write_permission_for_each_key_as_it_uses_it() {
     let user = user("+@all %R~r* %W~w* ~both");
     for (allowed, denied) in [
         ("GET r; MGET r both", "GET w; MGET r w"),

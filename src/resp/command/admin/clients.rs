@@ -13,14 +13,14 @@ use crate::resp::{
     },
 };
 
-/// A connection must meet all its conditions.
+/// Selects the connections that meet all of its conditions.
 #[derive(Debug, Default)]
 struct Filter<'a> {
     ids: Option<Vec<i64>>,
     address: Option<&'a [u8]>,
     local: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
-    /// No connection of this port is a `master` or a `replica`.
+    /// The `TYPE` filter. No connection of this port is a `master` or a `replica`.
     kind: Option<&'static str>,
     older_than: Option<Duration>,
     except: Option<u64>,

@@ -88,7 +88,7 @@ pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
             let entry = keys.peek(&args[2]);
             reply.bulk_or_nil(entry.as_ref().map(|entry| encoding(entry).as_bytes()));
         }
-        // With both policies six bits of the hint are a count of accesses.
+        // With S3-FIFO and LFU, the low six bits of the hint count accesses.
         w if is(w, "FREQ") && counts_uses => reply.int((about.hint & 63).into()),
         w if is(w, "FREQ") => {
             return Err(Fail::text(

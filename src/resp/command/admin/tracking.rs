@@ -14,7 +14,7 @@ use crate::resp::{
     },
 };
 
-/// The prefixes of one client. Each write is compared with all of them.
+/// The most prefixes that one client may have. Each write is compared with all of them.
 const PREFIXES_MAX: usize = 1000;
 const PREFIX_LEN_MAX: usize = 4096;
 

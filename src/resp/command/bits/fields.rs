@@ -51,12 +51,12 @@ impl Field {
         Ok(Field { offset, width, is_signed })
     }
 
-    /// The bytes that hold it: at most nine.
+    /// The bytes that hold the field: at most nine.
     fn bytes(self) -> Range<usize> {
         (self.offset / 8) as usize..(self.offset + self.width).div_ceil(8) as usize
     }
 
-    /// The number of bits behind it in its last byte.
+    /// The number of bits after the field in its last byte.
     fn shift(self) -> u64 {
         8 * self.bytes().end as u64 - self.offset - self.width
     }
@@ -110,7 +110,7 @@ fn parse(args: Args<'_>) -> Result<Vec<(Field, Op)>, Fail> {
     Ok(ops)
 }
 
-/// A value that goes on with zeros, and the bytes that were changed in it.
+/// A value that is padded with zeros, and the bytes that were changed in it.
 #[derive(Debug)]
 struct Bitmap<S> {
     /// Reads a stored byte.

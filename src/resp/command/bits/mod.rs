@@ -102,7 +102,7 @@ impl Span {
         Ok(Span { start, end: words.get(1).map(options::int).transpose()?, bits_per_unit })
     }
 
-    /// Its bits in a value, with an exclusive end. `resolve` is [`between`] or [`clamp`].
+    /// The bits that the span covers in a value, with an exclusive end. `resolve` is [`between`] or [`clamp`].
     fn bits(self, value: &StringView, resolve: fn(i64, i64, i64) -> (u64, u64)) -> (u64, u64) {
         let units = 8 / self.bits_per_unit * value.len() as u64;
         let (start, end) = resolve(units as i64, self.start, self.end.unwrap_or(-1));
@@ -157,7 +157,7 @@ fn count_ones(value: &[u8], start: u64, end: u64) -> u64 {
     let (words, bytes) = value[(start / 8) as usize..(end / 8) as usize].as_chunks::<8>();
     let in_words = popcount::of_words(words);
     let in_bytes = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
-    // The ones before a bit in its byte. A shift by eight results in 0.
+    // Counts the ones before a bit in its byte. A shift by eight results in 0.
     let before = |bit: u64| {
         value.get((bit / 8) as usize).map_or(0, |byte| (u64::from(*byte) >> (8 - bit % 8)).count_ones())
     };
@@ -171,7 +171,7 @@ fn bitpos(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
         _ => return Err(Fail::text("ERR The bit argument must be 1 or 0.")),
     };
     let span = Span::parse(args.from(3))?;
-    // Unless the client names an end, a value goes on with zeros.
+    // Unless the client names an end, the value is padded with zeros.
     let position = match keys.string(&args[1])? {
         None => (!on).then_some(0),
         Some(value) => {
@@ -230,7 +230,7 @@ fn bitop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
     Ok(())
 }
 
-/// Combines the values of keys byte by byte. The shorter ones go on with zeros.
+/// Combines the values of keys byte by byte. Shorter values are padded with zeros.
 fn combine(keys: &mut Keys<'_, '_>, sources: Args<'_>, op: impl Fn(u8, u8) -> u8) -> Result<Vec<u8>, Fail> {
     let (mut result, first) = (Vec::new(), keys.string(&sources[0])?.unwrap_or_default());
     reserve_resident(&mut result, first.len());
@@ -239,7 +239,7 @@ fn combine(keys: &mut Keys<'_, '_>, sources: Args<'_>, op: impl Fn(u8, u8) -> u8
     Ok(result)
 }
 
-/// Combines the value of a key into `result`. The shorter of them continues with zeros.
+/// Combines the value of a key into `result`. The shorter of the two is padded with zeros.
 fn merge<T: Copy + Default>(
     keys: &mut Keys<'_, '_>,
     result: &mut Vec<T>,
@@ -255,7 +255,7 @@ fn merge<T: Copy + Default>(
     Ok(())
 }
 
-/// Combines the union of all sources but the first with that one.
+/// Combines the first source with the union of all other sources.
 fn against_rest(
     name: &str,
     keys: &mut Keys<'_, '_>,
@@ -282,7 +282,7 @@ fn set_once(keys: &mut Keys<'_, '_>, sources: Args<'_>) -> Result<Vec<u8>, Fail>
 mod tests {
     use super::*;
 
-    /// With runs of either bit that are longer than a word.
+    /// A sample value with runs of ones and of zeros that are longer than a word.
     fn sample() -> Vec<u8> {
         [&[0b1010_0001][..], &[0xff; 10], &[0; 10], &[0b0000_0010]].concat()
     }

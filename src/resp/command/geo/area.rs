@@ -13,7 +13,7 @@ const HALF_EQUATOR: f64 = 20_037_726.37;
 const NEIGHBORS: [(i64, i64); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
-/// In meters.
+/// The shape of an area, with sizes in meters.
 #[derive(Clone, Copy, Debug)]
 pub enum Shape {
     Circle { radius: f64 },
@@ -71,7 +71,7 @@ impl Area {
         ranges
     }
 
-    /// At most how many degrees of longitude, and of latitude, a point inside is from the center.
+    /// The maximum distance of a point inside from the center, in degrees of longitude and of latitude.
     fn reach(self) -> (f64, f64) {
         let north_south = match self.shape {
             Shape::Circle { radius } => radius / EARTH_RADIUS,
@@ -108,7 +108,7 @@ struct Span {
     center: i64,
     touches_previous: bool,
     touches_next: bool,
-    /// It touches no others.
+    /// The area touches no columns or rows beyond these three.
     is_covered: bool,
 }
 
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_area_has_few_scores() {
+    fn a_small_area_covers_a_small_fraction_of_all_scores() {
         for (longitude, latitude) in [(13.4, 38.1), (0.0, 0.0), (180.0, -85.0)] {
             let area =
                 Area { center: Point { longitude, latitude }, shape: Shape::Circle { radius: 1000.0 } };

@@ -7,7 +7,7 @@ use std::{f64::consts::PI, ops::Range};
 
 /// Bits of a column, and of a row, in a score.
 pub const BITS_MAX: u32 = 26;
-/// In meters; the value that Redis uses.
+/// The radius of the earth in meters, as Redis defines it.
 pub const EARTH_RADIUS: f64 = 6_372_797.560_856;
 pub const RADIANS_PER_DEGREE: f64 = PI / 180.0;
 
@@ -46,7 +46,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// `None` if it is not on the map.
+    /// Returns `None` if the point is not on the map.
     pub fn new(longitude: f64, latitude: f64) -> Option<Point> {
         (longitude.abs() <= LONGITUDE.max && latitude.abs() <= LATITUDE.max)
             .then_some(Point { longitude, latitude })
@@ -76,7 +76,7 @@ impl Point {
         interleave(LONGITUDE.slice(self.longitude, BITS_MAX), latitude.slice(self.latitude, BITS_MAX))
     }
 
-    /// In meters on a sphere, by the haversine formula.
+    /// The distance in meters on a sphere, by the haversine formula.
     pub fn distance(self, other: Point) -> f64 {
         let half_sine =
             |from: f64, to: f64| ((to * RADIANS_PER_DEGREE - from * RADIANS_PER_DEGREE) / 2.0).sin();
@@ -91,7 +91,7 @@ impl Point {
         2.0 * EARTH_RADIUS * (along * along + cosines * across * across).sqrt().min(1.0).asin()
     }
 
-    /// In meters, between the latitudes of both.
+    /// The distance in meters between the latitudes of the two points.
     pub fn distance_north_south(self, other: Point) -> f64 {
         EARTH_RADIUS * (other.latitude * RADIANS_PER_DEGREE - self.latitude * RADIANS_PER_DEGREE).abs()
     }

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Where a member is.
+/// The position of a member.
 pub fn position(set: Collection<'_>, name: &[u8]) -> Option<Point> {
     set.get(name).map(|member| Point::of_score(member.score))
 }

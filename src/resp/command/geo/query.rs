@@ -52,7 +52,7 @@ pub enum Order {
 #[derive(Clone, Copy, Debug)]
 enum Center {
     Point(Point),
-    /// Without a position if the key is absent.
+    /// The position of a member; `None` if the key is absent.
     Member(Option<Point>),
 }
 
@@ -61,7 +61,7 @@ enum Center {
 pub struct Query<'a> {
     center: Option<Center>,
     shape: Option<Shape>,
-    /// The meters in the unit of distances.
+    /// The length of the distance unit, in meters.
     pub unit: f64,
     pub order: Option<Order>,
     pub count: Option<usize>,
@@ -75,7 +75,7 @@ pub struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Needs the set, because a member that it lacks is reported before errors in later arguments.
+    /// Parses the arguments. Needs the set, because a missing member is reported before errors in later arguments.
     pub fn parse(args: Args<'a>, form: Form, set: Collection<'_>) -> Result<Query<'a>, Fail> {
         let mut query = Query::default();
         let mut words = Words::new(args, form.source_at() + 1);
@@ -105,7 +105,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// `None` if the center is a member of an absent key.
+    /// The area to search; `None` if the center is a member of an absent key.
     pub fn area(&self) -> Option<Area> {
         let (Center::Point(center) | Center::Member(Some(center))) = self.center? else { return None };
         Some(Area { center, shape: self.shape? })
@@ -138,7 +138,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// Returns whether the word gives the center or the shape. Each may be repeated, but only in the same way.
+    /// Parses a center or shape option, and returns whether `word` is one. Each may be repeated, but only in the same form.
     fn take_area(&mut self, word: &[u8], words: &mut Words<'a>, set: Collection<'_>) -> Result<bool, Fail> {
         match (self.center, self.shape) {
             (None | Some(Center::Member(_)), _) if is(word, "frommember") => self.take_member(words, set)?,

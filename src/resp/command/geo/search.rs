@@ -19,7 +19,7 @@ use crate::{
 struct Hit<'a> {
     name: &'a [u8],
     score: f64,
-    /// From the center.
+    /// The distance from the center.
     meters: f64,
 }
 

@@ -1,7 +1,7 @@
 //! The deadlines of fields, and the other commands that end in `FIELDS count field...`, as in Valkey 9.1. As in Redis 8,
 //! options may also follow the fields.
 //!
-//! Clients give and get times of the system clock; a field holds one of the engine's.
+//! Clients send and receive times of the system clock; a field stores a time of the engine's clock.
 
 use std::collections::HashSet;
 
@@ -38,7 +38,7 @@ const FIELDS_AT: usize = 2;
 /// The words that may be options.
 type Words<'w, 'a> = &'w mut dyn Iterator<Item = &'a [u8]>;
 
-/// The words of the fields behind `FIELDS count`, of which each has `width`, and the words after them. `None` if there are too few.
+/// Splits the words after `FIELDS count` into those of the fields (`width` each) and the rest. `None` if there are too few.
 fn split_fields(
     args: Args<'_>,
     fields_at: usize,
@@ -54,7 +54,7 @@ fn only_fields(args: Args<'_>) -> Result<Option<Args<'_>>, Fail> {
     Ok(split_fields(args, FIELDS_AT, 1)?.filter(|(_, rest)| rest.len() == 0).map(|(names, _)| names))
 }
 
-/// The options that begin at `from` or follow the fields, and the words of the fields, of which each has `width`.
+/// Returns the options, which begin at `from` or follow the fields, and the words of the fields (`width` each).
 fn options_and_fields<'a, T>(
     args: Args<'a>,
     from: usize,
@@ -83,8 +83,8 @@ fn has_passed(keys: &Keys<'_, '_>, deadline: Option<UnixMillis>) -> bool {
     deadline.is_some_and(|at| at <= keys.tx.expired_until())
 }
 
-/// Gives the named fields a deadline, or none; one that has passed removes them. `wants` gets each field as the names before
-/// it have left it, and tells whether to change it. Returns whether any was changed.
+/// Sets or clears the deadline of the named fields; a past deadline removes them. `wants` decides whether to change each field,
+/// and sees the change made for an earlier occurrence of the same name. Returns whether any field was changed.
 fn change_deadlines(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
@@ -224,7 +224,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// An option may be repeated, but not contradicted.
+    /// Parses the options. An option may be repeated, but not contradicted.
     fn parse(words: Words<'_, 'a>, sets: bool) -> Result<Options<'a>, Fail> {
         let mut options = Options::default();
         let require = |condition: &mut Option<bool>, exists| match condition.replace(exists) {

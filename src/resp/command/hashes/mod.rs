@@ -151,7 +151,7 @@ fn hmset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
     Ok(())
 }
 
-/// The fields behind the key of a command.
+/// The name-value pairs after the key of a command.
 fn pairs_of<'a>(
     command: &str,
     args: Args<'a>,
@@ -159,7 +159,7 @@ fn pairs_of<'a>(
     if args.len() % 2 == 1 { Err(Fail::arity(command)) } else { Ok(pairs(args.from(2))) }
 }
 
-/// The fields in words that are a name and a value in turn.
+/// Reads words that alternate between name and value as fields.
 fn pairs(words: Args<'_>) -> impl ExactSizeIterator<Item = Element<'_>> + Clone {
     let word = move |n| words.get(n).expect("it is below the length");
     (0..words.len() / 2).map(move |n| Element::field(word(2 * n), word(2 * n + 1)))

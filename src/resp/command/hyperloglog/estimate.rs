@@ -46,7 +46,7 @@ pub fn count(histogram: &Histogram) -> i64 {
 
 /// The [`count`] of these registers.
 pub fn count_registers(registers: &[u8; REGISTERS]) -> i64 {
-    // Neighbours are often equal, and would wait for one counter.
+    // Neighbouring registers are often equal, so increments of a single counter would stall each other.
     let mut lanes = [[0u32; 8]; 64];
     for eight in registers.as_chunks::<8>().0 {
         for (lane, rank) in eight.iter().enumerate() {

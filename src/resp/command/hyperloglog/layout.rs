@@ -44,7 +44,7 @@ const CORRUPTED: Fail = Fail::text("INVALIDOBJ Corrupted HLL object detected");
 const COUNTS_LEN: usize = 8192;
 
 thread_local! {
-    /// Counts by a secret hash of their sketch, so that no write has to invalidate one.
+    /// Caches counts by a secret hash of their sketch, so that no write has to invalidate one.
     static COUNTS: RefCell<(RandomState, Vec<(u64, i64)>)> = RefCell::new((RandomState::default(), vec![(0, 0); COUNTS_LEN]));
 }
 
@@ -63,7 +63,7 @@ pub struct Raised {
 }
 
 impl<'a> Sketch<'a> {
-    /// Without elements: one run of zeros.
+    /// The sketch without elements: one run of zeros.
     pub const EMPTY: Sketch<'static> = Sketch(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff");
 
     pub fn of(bytes: &'a [u8]) -> Result<Sketch<'a>, Fail> {
@@ -79,7 +79,7 @@ impl<'a> Sketch<'a> {
         self.0[ENCODING_AT] == DENSE
     }
 
-    /// The estimated number of its elements.
+    /// The estimated number of elements in the sketch.
     pub fn count(self) -> Result<i64, Fail> {
         let cached = i64::from_le_bytes(*self.0[..HEADER_LEN].last_chunk().expect("it is a header"));
         if cached >= 0 {
@@ -105,7 +105,7 @@ impl<'a> Sketch<'a> {
         Ok(estimate::count(&histogram))
     }
 
-    /// Raises each of `registers` to its own.
+    /// Raises each of `registers` to this sketch's rank, if that is higher.
     pub fn merge_into(self, registers: &mut [u8; REGISTERS]) -> Result<(), Fail> {
         let raise = |register: &mut u8, rank: u8| *register = rank.max(*register);
         if !self.is_dense() {
@@ -163,7 +163,7 @@ impl<'a> Sketch<'a> {
         Ok(raised)
     }
 
-    /// `None` if the result is too long.
+    /// Raises the registers in the sparse encoding. Returns `None` if the result is too long.
     fn raise_sparse(self, ranks: &[(usize, u8)]) -> Result<Option<Raised>, Fail> {
         let mut runs = Runs { bytes: Vec::with_capacity(SPARSE_LEN_MAX), rank: 0, len: 0 };
         let [first, last] = [ranks.first(), ranks.last()].map(|rank| rank.map_or(0, |(index, _)| *index));
@@ -252,7 +252,7 @@ fn get(dense: &[u8], index: usize) -> u8 {
     (u16::from_le_bytes([dense[at], dense[at + 1]]) >> shift & REGISTER_MASK) as u8
 }
 
-/// Returns the bytes that it has written.
+/// Sets a register of a dense sketch, and returns the range of bytes written.
 fn set(dense: &mut [u8], index: usize, rank: u8) -> Range<usize> {
     let (at, shift) = window(index);
     let others = u16::from_le_bytes([dense[at], dense[at + 1]]) & !(REGISTER_MASK << shift);
@@ -327,13 +327,13 @@ mod tests {
     }
 
     #[test]
-    fn a_rank_that_no_run_can_hold_makes_it_dense() {
+    fn a_rank_above_the_sparse_maximum_makes_a_sketch_dense() {
         let raised = Sketch::EMPTY.raise(&[(7, SPARSE_RANK_MAX + 1)], false).unwrap();
         assert_eq!((raised.bytes.len(), registers(&raised.bytes).unwrap()[7]), (DENSE_LEN, 33));
     }
 
     #[test]
-    fn damage_is_an_error() {
+    fn a_corrupt_sketch_is_an_error() {
         let header = &Sketch::EMPTY.0[..HEADER_LEN];
         for runs in [&b""[..], b"\x7f", b"\x7f\xfe", b"\x7f\xff\0", b"\x7f\xfe\x83"] {
             assert_eq!(registers(&[header, runs].concat()).unwrap_err().to_string(), CORRUPTED.to_string());

@@ -42,7 +42,7 @@ fn pfadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done
     Ok(())
 }
 
-/// Unlike redis-server it does not cache the count in the value: that would make a read wait for the log.
+/// Unlike in redis-server, `PFCOUNT` does not cache the count in the value: that would make a read wait for the log.
 fn pfcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() == 2 {
         reply.int(

@@ -46,7 +46,7 @@ impl End {
     }
 }
 
-/// `creates`: also if the key is absent.
+/// Pushes elements at one end. An absent key is created only if `creates` is set.
 pub fn push(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End, creates: bool) -> Done {
     let mut list = keys.edit(&args[1], List)?;
     let (len, count) = (list.view().len(), args.len() - 2);
@@ -134,12 +134,12 @@ pub fn mpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, bloc
     Ok(())
 }
 
-/// Also `BLMOVE`.
+/// `LMOVE` and `BLMOVE`.
 pub fn lmove(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     move_one(keys, args, reply, (End::parse(&args[3])?, End::parse(&args[4])?), args.get(5))
 }
 
-/// Also `BRPOPLPUSH`.
+/// `RPOPLPUSH` and `BRPOPLPUSH`.
 pub fn rpoplpush(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     move_one(keys, args, reply, (End::Right, End::Left), args.get(3))
 }
@@ -160,7 +160,7 @@ fn move_one(
         reply.nil();
         return Ok(());
     };
-    // Its type is checked before anything is written.
+    // Checks the type of the destination before anything is written.
     keys.edit(&args[2], List)?;
     if args[1] == args[2] && len == 1 {
         // The key keeps its deadline.

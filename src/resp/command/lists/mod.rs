@@ -155,7 +155,7 @@ fn lrem(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done 
     let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
     let mut ranks: Vec<usize> = matching(list.view(), &args[3], count < 0, usize::MAX).take(limit).collect();
     ranks.sort_unstable();
-    // From the end, so that the ranks stay valid.
+    // Removes from the end, so that the remaining ranks stay valid.
     ranks
         .chunk_by(|one, next| one + 1 == *next)
         .rev()

@@ -1,4 +1,4 @@
-//! The digests for which release 84258ad answers `EVALSHA` without `SCRIPT LOAD`. Programs may rely on them. Each runs one
+//! The digests for which preview 2 answers `EVALSHA` without `SCRIPT LOAD`. Programs may rely on them. Each runs one
 //! function of `builtin.lua`.
 
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use crate::resp::{
     },
 };
 
-/// The limits of a run of at most this time.
+/// The limits for a run that may take at most `time`.
 ///
 /// # Errors
 /// If scripts are off.
@@ -49,7 +49,7 @@ pub fn fail_of(failure: Failure, budget: &Budget) -> Fail {
     Fail::Aborted(format!("ERR the script {why}, and has written nothing"))
 }
 
-/// Compiles and keeps a script, unless that is done. `is_loaded`: by `SCRIPT LOAD`.
+/// Compiles and caches a script, unless it is cached already. `is_loaded`: it comes from `SCRIPT LOAD`.
 pub fn by_text(shared: &Shared, text: &[u8], is_loaded: bool, budget: &Budget) -> Result<Arc<Source>, Fail> {
     let digest = lua::digest(text);
     if let Some(source) = shared.scripts.get(&digest).filter(|_| !is_loaded) {

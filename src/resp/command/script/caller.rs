@@ -23,14 +23,14 @@ use crate::{
     },
 };
 
-/// After a cold value, a script continues for this many calls and twice as many as it has made, to find more that load in parallel.
+/// After a cold value, a script may make this many more calls plus twice its calls so far, to find values to load in parallel.
 const SPECULATIVE_CALLS_MIN: usize = 64;
 
 pub struct Caller<'k, 'a, 'n> {
     keys: &'k mut Keys<'a, 'n>,
     is_read_only: bool,
     allows_cross_slot: bool,
-    /// In a cluster: the slot of its first key.
+    /// In a cluster, the slot of the script's first key.
     slot: Option<u16>,
     speculative_calls: usize,
     /// Why the script was ended early.
@@ -93,7 +93,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         for slot in command.keys.of(args).into_iter().map(slot_of) {
             match self.keys.shared.node.owner(placement, slot) {
                 Owner::Undecided => return Err(Fail::Moving),
-                // Its earlier writes are dropped, so that a client can send it to the right node.
+                // The script's earlier writes are dropped, so that a client can send it to the right node.
                 Owner::Other(..) => return Err(Fail::Aborted(NOT_LOCAL.to_owned())),
                 Owner::Own if *self.slot.get_or_insert(slot) == slot || self.allows_cross_slot => {}
                 Owner::Own => {

@@ -68,7 +68,7 @@ pub fn function<'a>(
     })
 }
 
-/// During an import only its connections change functions, and afterwards only the others.
+/// During an import, only the importing connections may change functions. Afterwards, only the other connections may.
 fn check_writer(shared: &Shared, session: &Session) -> Done {
     match (
         shared.node.import_mode().is_importing(),
@@ -80,7 +80,7 @@ fn check_writer(shared: &Shared, session: &Session) -> Done {
     }
 }
 
-/// The functions, once no crash can take them back.
+/// Returns the functions once they are durable.
 async fn current(shared: &Shared) -> Result<Arc<Functions>, Fail> {
     let mut barrier = AckBarrier::default();
     let functions = shared.node.config().functions(&mut barrier)?;
@@ -92,9 +92,9 @@ async fn current(shared: &Shared) -> Result<Arc<Functions>, Fail> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Conflict {
     Refuse,
-    /// Those with the name of a new one are deleted.
+    /// Libraries with the name of a new one are deleted.
     Replace,
-    /// All are deleted.
+    /// All libraries are deleted.
     Flush,
 }
 

@@ -1,4 +1,4 @@
-//! The commands on the server that a script may call. It holds locks, so they must neither wait nor read keys by themselves.
+//! The server commands that a script may call. A script holds locks, so they must neither wait nor read keys by themselves.
 
 use crate::resp::{
     command::{
@@ -21,7 +21,7 @@ pub fn find(name: &str) -> Option<OnKeys> {
         "wait" | "waitaof" => |keys, args, reply| without_waiting(keys.shared, args, reply),
         "publish" | "spublish" => publish,
         "pubsub" => |keys, args, reply| pubsub::describe(&keys.shared.hub, args, reply),
-        // The time stands still, as it does for deadlines.
+        // Time is frozen during a script, as it is for deadlines.
         "time" => |keys, _, reply| {
             write_time(keys.now(), reply);
             Ok(())
@@ -53,7 +53,7 @@ fn some_info(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     Ok(())
 }
 
-/// The message leaves when the script has committed.
+/// Publishes a message, which is sent once the script has committed.
 fn publish(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let message = pubsub::message_of(keys.shared, args, Default::default())?;
     reply.int(keys.shared.hub.audience(message.audience, &message.channel) as i64);

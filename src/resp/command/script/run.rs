@@ -54,7 +54,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     let mut caller = Caller::new(keys, given[0], flags, is_read_only);
     let outcome = lua::run(program, given, &budget, &mut caller, reply);
     let stopped_by = caller.stopped_by;
-    // Its `SELECT` ends with it.
+    // A `SELECT` in the script does not outlast the script.
     keys.namespace = namespace;
     match outcome {
         Ok(()) => {}
@@ -78,7 +78,7 @@ fn split(args: Args<'_>, not_a_number: Fail) -> Result<[Args<'_>; 2], Fail> {
     Ok([args.range(3, 3 + count), args.from(3 + count)])
 }
 
-/// A script with flags is refused before it begins.
+/// Checks the flags of a script, so that it is refused before it begins.
 fn check(keys: &Keys<'_, '_>, flags: Flags, is_read_only: bool) -> Done {
     if flags.no_cluster && keys.is_clustered() {
         Err(Fail::text("ERR Can not run script on cluster, 'no-cluster' flag is set."))
@@ -93,7 +93,7 @@ fn check(keys: &Keys<'_, '_>, flags: Flags, is_read_only: bool) -> Done {
     }
 }
 
-/// Counts a script until it ends, also by a panic.
+/// Counts a script as running until it ends, even by a panic.
 struct Running<'a>(&'a AtomicUsize);
 
 impl Running<'_> {

@@ -72,11 +72,11 @@ fn or_zero(score: f64) -> f64 {
 
 #[derive(Debug, Default)]
 struct Options {
-    /// One for each input, or none.
+    /// One weight for each input; empty without `WEIGHTS`.
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// Where counting stops; 0: at the end.
+    /// The count at which to stop; 0 for no limit.
     limit: usize,
 }
 
@@ -111,7 +111,7 @@ struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// The weighted score of one of its members, which may be NaN.
+    /// The weighted score of a member of this input. The result may be NaN.
     fn weigh(self, member: Element<'_>) -> f64 {
         if self.set.data_type() == DataType::Set { self.weight } else { self.weight * member.score }
     }
@@ -164,7 +164,7 @@ fn combine(
     let mut inputs: Vec<_> =
         found.iter().enumerate().map(|(at, found)| Input { set: found.view(), weight: weight(at) }).collect();
     if operation != Operation::Difference {
-        // An intersection walks the smallest. The order also decides how a sum is rounded, so a union has that of Redis too.
+        // An intersection iterates over the smallest input. The order also affects rounding, so a union uses Redis's order too.
         inputs.sort_by_key(|input| input.set.len());
     }
     if target == Target::Count {
@@ -220,7 +220,7 @@ fn intersection<'a>(inputs: &[Input<'a>], aggregate: Aggregate) -> impl Iterator
 }
 
 fn difference<'a>(first: Input<'a>, others: &[Input<'a>]) -> Vec<Element<'a>> {
-    // Each other set costs the smaller of its size and that of the rest, so many small ones stay cheap.
+    // Each other set costs at most its own size or that of `rest`, whichever is smaller, so many small sets stay cheap.
     let mut rest: HashMap<_, _> = first.members().map(|member| (member.name, member.score)).collect();
     for Input { set, .. } in others {
         if set.len() < rest.len() {

@@ -7,7 +7,7 @@ use crate::{
     resp::{command::options, fail::Fail},
 };
 
-/// What the bounds of an interval are.
+/// The kind of an interval's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
     Rank,
@@ -18,7 +18,7 @@ pub enum By {
 /// The members between two bounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Interval<'a> {
-    /// Both included; negative ones count from the end.
+    /// Two inclusive ranks. Negative ones count from the end.
     Ranks(i64, i64),
     Between(Cut<'a>, Cut<'a>),
 }
@@ -45,7 +45,7 @@ impl<'a> Interval<'a> {
         cuts.map(|(from, to)| Interval::Between(from, to)).ok_or(Fail::text(error))
     }
 
-    /// The ranks of its members. With `is_reversed`, bounds that are ranks count from the highest score.
+    /// The ranks of the members in the interval. With `is_reversed`, bounds that are ranks count from the highest score.
     pub fn ranks(self, set: Collection<'_>, is_reversed: bool) -> Range<usize> {
         match self {
             Interval::Ranks(start, stop) => {
@@ -81,7 +81,7 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// The number of members before it.
+    /// The number of members before the cut.
     fn rank(self, set: Collection<'_>) -> usize {
         match self {
             Cut::Start => 0,
@@ -92,7 +92,8 @@ impl<'a> Cut<'a> {
     }
 }
 
-/// Names are meant for sets with one score, but clients also count on them where they ascend with the scores.
+/// Counts the members below a name. Lexical ranges are meant for sets with a single score, but clients also rely on them
+/// when the names ascend with the scores.
 fn count_below_name(set: Collection<'_>, name: &[u8], or_equal: bool) -> usize {
     let score_at = |rank| set.at(rank).map(|member| member.score);
     if score_at(0) == score_at(set.len().saturating_sub(1)) {
@@ -120,7 +121,7 @@ pub struct Limit {
 impl Limit {
     pub const NONE: Limit = Limit { offset: 0, count: -1 };
 
-    /// The ranks that it selects. With `is_reversed` it counts from their end.
+    /// The ranks that the limit selects. With `is_reversed` it counts from their end.
     pub fn apply(self, ranks: Range<usize>, is_reversed: bool) -> Range<usize> {
         let at_most = |number: i64, max: usize| usize::try_from(number).map_or(max, |number| number.min(max));
         let skipped = at_most(self.offset, ranks.len());
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parenthesis_moves_a_cut_inwards() {
+    fn a_parenthesis_makes_a_bound_exclusive() {
         let cuts = |by, min: &'static str, max: &'static str| match Interval::parse(
             by,
             min.as_bytes(),

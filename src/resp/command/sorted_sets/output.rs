@@ -12,16 +12,16 @@ use crate::{
 /// What a reply has for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// Its name.
+    /// The name.
     Names,
-    /// Its name, then its score.
+    /// The name, then the score.
     Flat,
-    /// An array of both.
+    /// An array of name and score.
     Pairs,
 }
 
 impl Layout {
-    /// Of a command that has the option `WITHSCORES`.
+    /// The layout for a command that has the option `WITHSCORES`.
     pub fn of(with_scores: bool, proto: Proto) -> Layout {
         match (with_scores, proto) {
             (false, _) => Layout::Names,

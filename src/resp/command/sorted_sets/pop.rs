@@ -61,7 +61,7 @@ impl MultiPop {
         Ok(MultiPop { key_args, end: if is_max { End::Max } else { End::Min }, count })
     }
 
-    /// Returns whether a key had members. If not, there is no reply yet.
+    /// Pops from the first key that has members, and returns whether there was one. If not, no reply is written.
     fn run(&self, keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Result<bool, Fail> {
         let candidates = args.range(self.key_args.start, self.key_args.end);
         let Some(key) = first_existing(keys, candidates)? else { return Ok(false) };

@@ -21,7 +21,7 @@ use crate::{
 /// Which options a command of the `ZRANGE` family takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// `ZRANGE`: all of them.
+    /// `ZRANGE`: all options.
     General,
     /// `ZRANGESTORE`: all but `WITHSCORES`.
     Store,

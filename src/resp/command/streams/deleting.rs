@@ -27,12 +27,12 @@ const STILL_NEEDED: i64 = 2;
 /// What happens if a group still needs an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum References {
-    /// It stays pending.
+    /// The entry is deleted, but stays pending in the group.
     #[default]
     Keep,
-    /// It is acknowledged.
+    /// The entry is deleted, and acknowledged in every group.
     Delete,
-    /// It is not deleted.
+    /// The entry is not deleted.
     Respect,
 }
 
@@ -84,7 +84,7 @@ fn delete(editor: &mut Editor<'_>, id: StreamId, references: References) -> i64 
     DELETED
 }
 
-/// Returns the reply for each id. With a group, only its pending entries are deleted, and it acknowledges them.
+/// Deletes entries, and returns the reply for each id. With a group, acknowledges and deletes only its pending entries.
 fn delete_all(
     keys: &mut Keys<'_, '_>,
     key: &[u8],

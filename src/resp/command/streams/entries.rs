@@ -23,9 +23,9 @@ use crate::{
 };
 
 /// With `~`, entries are trimmed in steps, as Redis does with its default nodes. Most additions then log no removal. A step has at
-/// most this many entries …
+/// most this many entries.
 const STEP_COUNT_MAX: usize = 100;
-/// … and bytes.
+/// The most bytes in a step.
 const STEP_LEN_MAX: usize = 4096;
 /// The default of `LIMIT`.
 const TRIM_LIMIT: usize = 10_000;
@@ -41,7 +41,7 @@ enum Keep {
 struct Options {
     keep: Option<Keep>,
     is_approximate: bool,
-    /// 0 is no limit.
+    /// The option `LIMIT`; 0 for no limit.
     limit: Option<usize>,
     needs_key: bool,
     references: Option<References>,
@@ -57,7 +57,7 @@ fn not_negative(name: &str, word: &[u8]) -> Result<usize, Fail> {
 }
 
 impl Options {
-    /// Also returns the position of the first argument that is no option.
+    /// Parses the options. Also returns the position of the first argument that is not an option.
     fn parse(args: Args<'_>, adds: bool) -> Result<(Options, usize), Fail> {
         let (mut options, mut at) = (Options::default(), 2);
         while let Some(word) = args.get(at) {
@@ -94,7 +94,7 @@ impl Options {
         Ok((options, at))
     }
 
-    /// A primary of Redis replaces `~` with `=` for its replicas, and keeps `LIMIT`.
+    /// Checks that the options fit together. A Redis primary replaces `~` with `=` for its replicas, and keeps `LIMIT`.
     fn check(&self, adds: bool, is_import: bool) -> Done {
         match (self.keep, self.limit) {
             (None, Some(1..)) => Err(syntax("LIMIT cannot be used without specifying a trimming strategy")),
@@ -111,13 +111,13 @@ impl Options {
         self.references.unwrap_or_default() != References::Keep
     }
 
-    /// Returns the number of trimmed entries.
+    /// Trims the stream, and returns the number of removed entries.
     fn trim(&self, editor: &mut Editor<'_>) -> usize {
         let stream = stream_of(editor.view());
         let (count, mut header) = (self.trimmed(&stream, None), stream.header());
         let mut runs = Vec::from_iter((count > 0).then_some(0..count));
         if self.references == Some(References::Respect) {
-            // Later entries go in the place of those that are needed.
+            // Entries that a group needs are skipped, and later ones are trimmed instead.
             let end =
                 if let Some(Keep::From(first)) = self.keep { stream.rank_of(first) } else { stream.len() };
             let read = stream.groups().map(|group| group.last_id).min().unwrap_or(StreamId::MAX);
@@ -143,7 +143,7 @@ impl Options {
         runs.iter().map(ExactSizeIterator::len).sum()
     }
 
-    /// How many entries are trimmed, of those of the stream and a new one.
+    /// The number of entries to trim, counting the `new` entry as part of the stream.
     fn trimmed(&self, stream: &Stream<'_>, new: Option<StreamId>) -> usize {
         let len = stream.len() + new.iter().len();
         let excess = match self.keep {

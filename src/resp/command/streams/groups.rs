@@ -23,7 +23,7 @@ use crate::{
 const NEEDS_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                          option to create an empty stream automatically.";
 
-/// A name in an error.
+/// Formats a name for an error message.
 fn format_name(name: &[u8]) -> String {
     String::from_utf8_lossy(&name[..name.len().min(1024)]).into_owned()
 }
@@ -106,7 +106,7 @@ impl Counter {
     }
 }
 
-/// A consumer that is seen now. Also returns whether it is new.
+/// Returns the consumer, marked as seen now, and whether it is new.
 pub fn seen<'a>(stream: &Stream<'_>, group: &'a [u8], name: &'a [u8], now: u64) -> (Consumer<'a>, bool) {
     let known = stream.consumer(group, name);
     (
@@ -124,7 +124,7 @@ enum Action {
     DeleteConsumer,
 }
 
-/// `None` for an unknown subcommand, and for a wrong number of arguments.
+/// Parses the subcommand. Returns `None` if it is unknown, or has the wrong number of arguments.
 fn action(args: Args<'_>) -> Option<Action> {
     match (&args[1], args.len()) {
         (w, 5..) if is(w, "CREATE") => Some(Action::Create),
@@ -160,7 +160,7 @@ pub fn xgroup(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
             if has_group {
                 return Err(Fail::text("BUSYGROUP Consumer Group name already exists"));
             }
-            // It keeps the key when the group is destroyed.
+            // The header keeps the key alive when the group is destroyed.
             editor.insert_record(Record::Header(header));
             editor.insert_record(group);
             reply.ok();
@@ -194,7 +194,7 @@ pub fn xgroup(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// `MKSTREAM` and `ENTRIESREAD`.
+/// Parses the options `MKSTREAM` and `ENTRIESREAD`.
 fn options(args: Args<'_>, action: Action) -> Result<(bool, Option<u64>), Fail> {
     let (mut words, mut creates_key, mut entries_read) = (Words::new(args, 5), false, None);
     while let Some(word) = words.next() {
@@ -215,7 +215,7 @@ fn options(args: Args<'_>, action: Action) -> Result<(bool, Option<u64>), Fail> 
 fn destroy(editor: &mut Editor<'_>, name: &[u8], header: Header) {
     editor.insert_record(Record::Header(header));
     let stream = stream_of(editor.view());
-    // The higher ranks first.
+    // Removes the higher ranks first, so that the lower ones stay valid.
     [stream.pending_ranks(name), stream.consumer_ranks(name)]
         .into_iter()
         .for_each(|ranks| editor.remove_range(ranks));

@@ -10,7 +10,7 @@ use crate::{
 
 pub const INVALID: Fail = Fail::text("ERR Invalid stream ID specified as stream command argument");
 
-/// A collection whose type was checked.
+/// Views a collection as a stream. Its type must have been checked.
 pub fn stream_of(collection: Collection<'_>) -> Stream<'_> {
     collection.stream().expect("the key was opened as a stream")
 }
@@ -26,7 +26,7 @@ fn parse(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
     })
 }
 
-/// `MILLIS-SEQ`, or `MILLIS`.
+/// Parses `MILLIS-SEQ`, or `MILLIS`.
 pub fn strict(word: &[u8]) -> Result<StreamId, Fail> {
     parse(word, 0)
 }
@@ -40,7 +40,7 @@ pub fn loose(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
     }
 }
 
-/// The first id of an interval. After `(` it is excluded.
+/// Parses the first id of an interval. A leading `(` excludes it.
 pub fn first(word: &[u8]) -> Result<StreamId, Fail> {
     match word.strip_prefix(b"(") {
         Some(id) => parse(id, 0)?.next().ok_or(Fail::text("ERR invalid start ID for the interval")),
@@ -48,7 +48,7 @@ pub fn first(word: &[u8]) -> Result<StreamId, Fail> {
     }
 }
 
-/// Its last id.
+/// Parses the last id of an interval.
 pub fn last(word: &[u8]) -> Result<StreamId, Fail> {
     match word.strip_prefix(b"(") {
         Some(id) => parse(id, u64::MAX)?.previous().ok_or(Fail::text("ERR invalid end ID for the interval")),

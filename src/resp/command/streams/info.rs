@@ -78,7 +78,7 @@ fn head(stream: &Stream<'_>, more: usize, reply: &mut Reply<'_>) {
     let header = stream.header();
     reply.map(7 + more);
     number("length", stream.len(), reply);
-    // Clients fail without these fields. There is no such tree.
+    // There is no radix tree here, but clients fail without these fields.
     number("radix-tree-keys", 0, reply);
     number("radix-tree-nodes", 0, reply);
     id("last-generated-id", header.last_id, reply);
@@ -148,7 +148,7 @@ fn consumers(stream: &Stream<'_>, group: &[u8], now: u64, reply: &mut Reply<'_>)
     }
 }
 
-/// `count` limits each list of entries.
+/// Writes the reply of `XINFO STREAM FULL`. `count` limits each list of entries.
 fn full(stream: &Stream<'_>, count: usize, reply: &mut Reply<'_>) {
     head(stream, 2, reply);
     reply.bulk(b"entries");

@@ -1,4 +1,4 @@
-//! Commands on streams. Every change of a consumer group is logged, as one of the entries is.
+//! Commands on streams. Every change to a consumer group is logged, just like a change to the entries.
 //!
 //! | file | holds |
 //! |---|---|

@@ -27,7 +27,7 @@ use crate::{
 /// `XAUTOCLAIM` looks at this many pending entries for each one that it may claim.
 const ATTEMPTS_EACH: usize = 10;
 
-/// Replies have signed numbers. `XNACK FATAL` sets this one.
+/// The highest delivery count, because replies have signed numbers. `XNACK FATAL` sets it.
 pub const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 pub fn xack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
@@ -160,13 +160,13 @@ fn summary(stream: &Stream<'_>, group: &[u8], reply: &mut Reply<'_>) {
     }
 }
 
-/// What a consumer asks for, and has got so far.
+/// A consumer's claim: its options, and its results so far.
 struct Claim<'a> {
     consumer: Consumer<'a>,
     is_new: bool,
     idle_min: u64,
     delivered_at: u64,
-    /// `RETRYCOUNT`.
+    /// The delivery count to set (`RETRYCOUNT`).
     deliveries: Option<u64>,
     is_forced: bool,
     only_ids: bool,
@@ -193,7 +193,7 @@ impl<'a> Claim<'a> {
         })
     }
 
-    /// Claims an entry if it may, and writes it.
+    /// Claims an entry if the options allow it, and writes it to the reply.
     fn take(&mut self, editor: &mut Editor<'_>, id: StreamId, reply: &mut Reply<'_>) {
         let Consumer { group, name, seen_at: now, .. } = self.consumer;
         let stream = stream_of(editor.view());

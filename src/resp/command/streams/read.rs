@@ -69,9 +69,9 @@ pub fn keys_at(args: Args<'_>) -> Range<usize> {
 #[derive(Debug, Default)]
 struct Request<'a> {
     keys: Range<usize>,
-    /// 0 is no limit.
+    /// The option `COUNT`; 0 for no limit.
     count: usize,
-    /// `Some(None)`: without end.
+    /// The timeout of `BLOCK`. `Some(None)` waits indefinitely.
     block: Option<Option<Duration>>,
     /// The group and the consumer.
     member: Option<(&'a [u8], &'a [u8])>,
@@ -323,7 +323,7 @@ fn read_as(
             consumer.active_at = if request.no_ack { consumer.active_at } else { Some(now) };
         }
     }
-    // A consumer that is woken in vain writes nothing.
+    // A spurious wakeup of a consumer writes nothing.
     records.extend((has_any || !has_waited).then_some(Record::Consumer(consumer)));
     let is_created = is_new && !records.is_empty();
     records.into_iter().for_each(|record| editor.insert_record(record));

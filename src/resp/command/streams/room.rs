@@ -15,7 +15,7 @@ pub struct Room {
 }
 
 impl Room {
-    /// `member`: the group and the consumer whose deliveries are recorded.
+    /// The budget of a command. `member` is the group and the consumer whose deliveries are recorded.
     pub fn new(keys: &Keys<'_, '_>, reply: &Reply<'_>, member: Option<(&[u8], &[u8])>) -> Room {
         // The rest is for the other commands of a transaction.
         let most_of = |bytes: usize| bytes / 8 * 7;

@@ -14,9 +14,9 @@ use crate::{
 /// Values are loaded ahead for this many requests, and up to this many bytes. Their replies usually fit into one batch.
 const AHEAD_REQUESTS: usize = 64;
 const AHEAD_BYTES: usize = 512 << 10;
-/// If that was too little for a script, each further round loads this many bytes of its declared keys …
+/// If that is too little for a script, each further round loads this many bytes of its declared keys.
 const DECLARED_BYTES: usize = 64 << 20;
-/// … up to this total. The script may not need them, so they must leave room below the limit of a request.
+/// The total for all those rounds. The script may not need the keys, so they must leave room below the limit of a request.
 const DECLARED_BYTES_MAX: usize = 192 << 20;
 
 /// Pinned values, and their share of the memory for requests.

@@ -18,12 +18,12 @@ use crate::resp::{
 pub(super) const SEND_FROM: usize = 1 << 20;
 
 impl Connection {
-    /// Sends the replies when they may leave.
+    /// Waits until the replies may be released, and sends them.
     pub(super) async fn flush(&mut self, until: Until) -> Result<(), End> {
         let Connection { outbox, shared, group_commit, session, .. } = self;
         let may_go_on = outbox.release(shared, group_commit, session.proto).await;
         if !may_go_on {
-            // An error has replaced their replies.
+            // An error has replaced the replies that the tickets belong to.
             session.tickets.clear();
         }
         self.send(if may_go_on { until } else { Until::Sent }).await?;

@@ -93,7 +93,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits a moment for the clients that were woken. One that is stuck delays this one by [`BEHIND_MAX`] at most.
+    /// Waits briefly for the blocked clients that were woken. A stuck one delays this client by [`BEHIND_MAX`] at most.
     pub(super) async fn let_others_go_first(&mut self, key: Option<&[u8]>) {
         let (deadline, ended) = (
             *self.no_room_since.get_or_insert_with(Instant::now) + BEHIND_MAX,
@@ -170,7 +170,7 @@ impl Connection {
 
     async fn wait_for_other_nodes(&self) {
         let mut reception = self.shared.node.messages.reception.subscribe();
-        // The sender lives in the node.
+        // The node owns the sender, so the channel stays open.
         Box::pin(reception.wait_for(|reception| *reception != Reception::Connecting)).await.ok();
     }
 }

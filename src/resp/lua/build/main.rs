@@ -37,7 +37,7 @@ fn main() -> Result<()> {
     if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
         build.define("LUA_USE_APICHECK", None);
     }
-    // The whole archive, because the linker sees it before mlua, which needs it.
+    // Links the whole archive, because the linker sees it before mlua, which needs it.
     build
         .files(files(&patched, &["c"])?)
         .define("LUA_USE_POSIX", None)
@@ -64,7 +64,7 @@ fn apply(patch: &Path, dir: &Path) -> Result<()> {
 fn source_dir(listed: &Path) -> Result<PathBuf> {
     let flags = format!("{} -MM", env::var("CFLAGS").unwrap_or_default());
     fs::remove_dir_all(listed).ok();
-    // It may fail afterwards, when it archives these files.
+    // The exit status is ignored: the child may fail afterwards, when it archives these files.
     let output = Command::new(env::current_exe()?).arg(LIST_FLAG).env("CFLAGS", flags).output()?;
     let rule = files(&listed.join("lib"), &["o"])
         .unwrap_or_default()

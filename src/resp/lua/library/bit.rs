@@ -6,9 +6,9 @@ type Unary = fn(i32) -> i32;
 type Binary = fn(i32, i32) -> i32;
 
 const UNARY: [(&str, Unary); 3] = [("tobit", |x| x), ("bnot", |x| !x), ("bswap", i32::swap_bytes)];
-/// These take any number of operands.
+/// The operations that take any number of operands.
 const FOLDED: [(&str, Binary); 3] = [("band", |x, y| x & y), ("bor", |x, y| x | y), ("bxor", |x, y| x ^ y)];
-/// These use the lowest five bits of the count.
+/// The shifts and rotations, which use the lowest five bits of the count.
 const SHIFTS: [(&str, Binary); 5] = [
     ("lshift", |x, n| x.wrapping_shl(n as u32)),
     ("rshift", |x, n| (x as u32).wrapping_shr(n as u32) as i32),
@@ -22,7 +22,7 @@ fn bits(number: f64) -> i32 {
     (number + (3u64 << 51) as f64).to_bits() as i32
 }
 
-/// A negative number of digits asks for upper case.
+/// Formats a number as hexadecimal. A negative number of digits asks for upper case.
 fn to_hex(number: f64, digits: Option<f64>) -> String {
     let digits = digits.map_or(8, bits);
     let all = if digits < 0 { format!("{:08X}", bits(number)) } else { format!("{:08x}", bits(number)) };

@@ -1,4 +1,4 @@
-//! `cjson`. Not on serde_json: Lua's strings are bytes, and need not be UTF-8.
+//! `cjson`. It does not use serde_json, because Lua's strings are bytes and need not be UTF-8.
 
 mod decode;
 mod encode;
@@ -10,7 +10,7 @@ use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 use super::{Settings, wrong};
 use crate::resp::lua::{convert::as_number, guard::Guard};
 
-/// Each level takes a frame of the thread's stack.
+/// Limits nesting, because each level takes a frame of the thread's stack.
 const DEPTH_MAX: usize = 1000;
 
 /// The settings that a script can change.
@@ -27,7 +27,7 @@ pub(super) struct Options {
     /// An array is sparse if its last index exceeds both `sparse_safe` and this many times its number of elements.
     sparse_ratio: usize,
     sparse_safe: usize,
-    /// Such an array becomes an object, and is no error.
+    /// Encodes a sparse array as an object, instead of failing.
     converts_sparse: bool,
 }
 

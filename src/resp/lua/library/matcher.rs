@@ -1,4 +1,4 @@
-//! Lua's patterns. Its own matcher recurses without a limit, and no time limit can interrupt it.
+//! Lua's patterns. Lua's own matcher recurses without a limit, and no time limit can interrupt it.
 
 use std::ops::Range;
 
@@ -8,15 +8,15 @@ use super::wrong;
 use crate::resp::lua::guard::Guard;
 
 const CAPTURES_MAX: usize = 32;
-/// Each repetition and each capture in a pattern takes one level.
+/// The recursion limit. Each repetition and each capture in a pattern takes one level.
 const DEPTH_MAX: usize = 200;
 
 #[derive(Clone, Debug)]
 pub(super) enum Capture {
-    /// It begins here, and has not ended.
+    /// A capture that begins at this offset, and is not closed yet.
     Open(usize),
     Text(Range<usize>),
-    /// `()`.
+    /// A position capture, `()`.
     Position(usize),
 }
 
@@ -147,7 +147,7 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    /// `%b`.
+    /// Matches a balanced pair, `%b`.
     fn balanced(&mut self, at: usize, open: u8, close: u8) -> Result<Option<usize>> {
         if self.text.get(at) != Some(&open) {
             return Ok(None);
@@ -164,7 +164,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// `%1` to `%9`.
+    /// Matches a back-reference, `%1` to `%9`.
     fn repeated(&mut self, at: usize, digit: u8) -> Result<Option<usize>> {
         match digit.checked_sub(b'1').and_then(|number| self.captures.get(usize::from(number))).cloned() {
             Some(Capture::Text(range)) => {
@@ -177,7 +177,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Splits off what matches one byte: a literal, `.`, a class or a set.
+/// Splits off the item that matches one byte: a literal, `.`, a class or a set.
 fn split_item<'a>(guard: &Guard, pattern: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
     let len = match pattern {
         [b'%'] => return wrong("malformed pattern (ends with '%')"),

@@ -21,13 +21,13 @@ use super::guard::Guard;
 /// The most values that a function returns. Lua's stack takes 8,000.
 const RESULTS_MAX: usize = 7000;
 
-/// What a script can change in the libraries. The next script begins anew.
+/// The library settings that a script can change. They are reset for the next script.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     json: Cell<json::Options>,
     /// The state of `math.random`; `None` until it is used or seeded.
     random: Cell<Option<u64>>,
-    /// It may have stopped the collector, or changed its pace.
+    /// The script may have stopped the garbage collector, or changed its pace.
     pub has_tuned_collector: Cell<bool>,
 }
 
@@ -52,7 +52,7 @@ fn wrong<T>(what: impl std::fmt::Display) -> Result<T> {
     Err(Error::runtime(what))
 }
 
-/// All of them, for `sandbox.lua`.
+/// A table of all libraries, for `sandbox.lua`.
 pub(super) fn table(lua: &Lua, guard: &Rc<Guard>, settings: &Rc<Settings>) -> Result<Table> {
     let host = strings::table(lua, guard)?;
     host.set("bit", bit::table(lua)?)?;

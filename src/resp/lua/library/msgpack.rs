@@ -8,9 +8,9 @@ use rmp::{Marker, encode};
 use super::{RESULTS_MAX, wrong};
 use crate::resp::lua::guard::Guard;
 
-/// A table that lies deeper is packed as nil, so one that contains itself ends.
+/// A table that is nested deeper is packed as nil, so packing a table that contains itself terminates.
 const PACKED_DEPTH_MAX: usize = 16;
-/// Each level takes a frame of the thread's stack.
+/// Limits nesting, because each level takes a frame of the thread's stack.
 const UNPACKED_DEPTH_MAX: usize = 1000;
 
 fn pack(guard: &Guard, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
@@ -34,7 +34,7 @@ fn pack(guard: &Guard, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result
     Ok(())
 }
 
-/// As an array if its keys are 1 to n.
+/// Packs a table: as an array if its keys are 1 to n, otherwise as a map.
 fn pack_table(guard: &Guard, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<bool> {
     let (mut count, mut last) = (0, 0);
     table.for_each(|key: Value, _: bool| {

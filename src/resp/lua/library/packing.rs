@@ -16,9 +16,9 @@ enum Kind {
     Unsigned,
     Float,
     Padding,
-    /// Of a fixed length; 0 is the whole string, or as long as the value before it says.
+    /// A string of a fixed length. Length 0 packs the whole string, and unpacks as many bytes as the previous value says.
     Bytes,
-    /// Ends with a zero.
+    /// A zero-terminated string.
     Text,
 }
 
@@ -26,13 +26,13 @@ enum Kind {
 struct Field {
     kind: Kind,
     len: usize,
-    /// Its offset is a multiple of this.
+    /// The item's offset is a multiple of this.
     alignment: usize,
     is_big_endian: bool,
 }
 
 impl Field {
-    /// Turns little-endian bytes into its order, and back.
+    /// Converts between little-endian and the item's byte order.
     fn ordered(self, bytes: &[u8]) -> Vec<u8> {
         if self.is_big_endian { bytes.iter().rev().copied().collect() } else { bytes.to_vec() }
     }
@@ -133,7 +133,7 @@ fn pack(lua: &Lua, guard: &Guard, format: &[u8], mut values: MultiValue) -> Resu
     lua.create_string(out)
 }
 
-/// The values from the position `from` on, which counts from 1, and the position behind them.
+/// Unpacks the values from the one-based position `from` on. Also returns the position after them.
 fn unpack(lua: &Lua, guard: &Guard, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue> {
     if from < 1 {
         return wrong("offset must be 1 or greater");

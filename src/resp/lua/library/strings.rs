@@ -23,7 +23,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// `anchors`: a `^` in front has its meaning.
+    /// Prepares a search. With `anchors`, a leading `^` anchors the pattern.
     fn new(lua: &'a Lua, guard: &'a Guard, text: &'a [u8], pattern: &'a [u8], anchors: bool) -> Search<'a> {
         let is_anchored = anchors && pattern.starts_with(b"^");
         Search {
@@ -59,7 +59,7 @@ impl<'a> Search<'a> {
         self.lua.create_string(&self.text[range.clone()]).map(Value::String)
     }
 
-    /// At least `min` captures.
+    /// The captures of the last match; at least `min` of them.
     fn captures(&self, whole: &Range<usize>, min: usize) -> Result<MultiValue> {
         (0..self.matcher.captures.len().max(min)).map(|number| self.capture(number, whole)).collect()
     }

@@ -107,7 +107,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// 0 if it is an object, as an empty table is.
+    /// The length of a table as an array; 0 if it is an object. An empty table is an object.
     fn array_len(&self, table: &Table) -> Result<usize> {
         let (mut last, mut count) = (0, 0usize);
         for pair in table.pairs::<Value, bool>() {
@@ -124,7 +124,7 @@ impl Encoder<'_> {
     }
 }
 
-/// As `%.*g` of C.
+/// Formats a number like `%.*g` in C.
 fn general(number: f64, precision: usize) -> String {
     let scientific = format!("{number:.*e}", precision - 1);
     let Some((mantissa, power)) = scientific.split_once('e') else { return scientific.to_ascii_lowercase() };
