@@ -41,12 +41,12 @@ pub mod client {
         /// Connects. Needs a tokio runtime, which drives the connection.
         ///
         /// # Errors
-        /// Why there is no connection.
+        /// The reason why the connection failed.
         pub async fn connect(address: SocketAddr) -> Result<Client, String> {
             let stream = within(TcpStream::connect(address)).await?;
             stream.set_nodelay(true).map_err(|e| e.to_string())?;
             let (sender, connection) = within(http1::handshake(TokioIo::new(stream))).await?;
-            // The pending request reports its error.
+            // The pending request reports any error of the connection.
             let connection = tokio::spawn(async move { drop(connection.await) });
             Ok(Client { sender, connection, host: address.to_string() })
         }
@@ -54,7 +54,7 @@ pub mod client {
         /// Sends a request and reads its whole reply.
         ///
         /// # Errors
-        /// Why there is no reply. The outcome is unknown, and the connection is unusable.
+        /// The reason why no reply arrived. The outcome is unknown, and the connection is unusable.
         pub async fn request(
             &mut self,
             method: Method,

@@ -15,7 +15,7 @@ pub enum Expiry {
     In(Duration),
     /// At this instant.
     At(UnixMillis),
-    /// As before the write.
+    /// The entry keeps the deadline that it had before the write.
     Keep,
 }
 

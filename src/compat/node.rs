@@ -154,7 +154,7 @@ pub mod precondition {
             Precondition::VersionIn(vec![0])
         }
 
-        /// Whether an absent key fails it.
+        /// Whether the condition fails for an absent key.
         pub fn needs_entry(&self) -> bool {
             !Condition::from(self).holds(None)
         }

@@ -14,7 +14,7 @@ pub(super) type Handler = fn(Request, Arc<App>) -> BoxFuture<'static, Response>;
 /// A row of the table.
 pub(super) struct Route {
     pub method: Method,
-    /// The handler parses the path from the first brace on.
+    /// The path. The handler parses the part from the first brace on.
     pub path: &'static str,
     pub policy: Policy,
     pub handler: Handler,
@@ -22,7 +22,7 @@ pub(super) struct Route {
     pub parameters: &'static [&'static str],
     pub body: &'static str,
     pub replies: &'static [(u16, &'static str)],
-    /// Empty: as the same method of an earlier row.
+    /// The summary. If empty, it comes from the earlier row with the same method and the path without `64`.
     pub summary: &'static str,
     /// A command that works on a new server after the commands of the earlier rows. May be empty.
     #[cfg_attr(not(test), expect(dead_code, reason = "for docs/http.md, which a test writes"))]
@@ -32,7 +32,7 @@ pub(super) struct Route {
 /// The route that a request has matched, as the layers need it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Endpoint {
-    /// Its index, by which requests are counted; the number of rows if no row matches.
+    /// The index of the row, by which requests are counted; the number of rows if no row matches.
     pub row: usize,
     /// The path in the row; `none` if no row has it.
     pub path: &'static str,
@@ -54,17 +54,17 @@ pub(super) struct Policy {
 /// Where a request names its keys. The layer `dispatch` uses them to find the replica set and to check the API key's prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// The node that is asked, or its set.
+    /// No key: the request is about the node that receives it, or that node's set.
     Here,
-    /// The key in its path.
+    /// The key in the path.
     Path,
-    /// The key in its query, or else in its body.
+    /// The key in the query, or else in the body.
     Field,
-    /// The keys of its operations.
+    /// The keys of the batch's operations.
     Batch,
-    /// A prefix, in the set of its cursor.
+    /// A prefix, in the replica set that the cursor names.
     Listing,
-    /// A prefix, in the set that it names.
+    /// A prefix, in the replica set that the request names.
     Watch,
     /// The cluster map, or the API keys.
     Cluster,
@@ -72,7 +72,7 @@ pub(super) enum Subject {
     File,
 }
 
-/// The time for the reply.
+/// The time limit for the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timeout {
     /// The deadline of an ordinary request.

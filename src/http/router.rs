@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{node::access::Right, service::call::Kind};
 
-/// `stack` puts the layers around a handler.
+/// Builds the router. `stack` puts the layers around a handler.
 pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
     let mut paths = BTreeMap::<_, MethodRouter>::new();
     for (row, route) in ROUTES.iter().enumerate() {

@@ -24,7 +24,7 @@ const USUAL_BYTES: u64 = 32 << 20;
 const USUAL_PART: u64 = 8;
 /// Trimming is repeated after this many checks even if the overhead has not grown, because a snapshot may have held the freed values.
 const TRIM_AGAIN: u32 = 10;
-/// Trimming blocks allocations, so the pause after it is this many times as long.
+/// Trimming blocks allocations, so the pause after it lasts this multiple of the time that it took.
 const TRIM_PAUSE: u32 = 20;
 
 /// Starts the thread, which ends with the node. Only glibc has a heap that can be trimmed.
@@ -47,7 +47,7 @@ fn overhead(node: &Node) -> Option<(u64, u64)> {
 }
 
 fn run(node: &Weak<Node>) -> Option<()> {
-    // The lowest overhead since each remedy. What that has left is in use, so it is repeated only after further growth.
+    // The lowest overhead since the last trim and defragmentation. That memory is in use, so each repeats only after further growth.
     let (mut trimmed_to, mut defragmented_to) = (0, 0);
     let (mut checks, mut pause) = (0, CHECK_EVERY);
     loop {
@@ -73,7 +73,7 @@ fn run(node: &Weak<Node>) -> Option<()> {
     }
 }
 
-/// Takes at most half of a core.
+/// Defragments the heap, using at most half of a core.
 fn defragment(node: &Node) {
     let mut since = Instant::now();
     node.defragment(|| {

@@ -29,12 +29,12 @@ const LOCAL: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHO
 
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
-    /// With TLS, if the port has it.
+    /// Sockets that use TLS if the port has it.
     pub tcp: Vec<TcpListener>,
-    /// Never with TLS, as the Unix socket.
+    /// Sockets that never use TLS, like the Unix socket.
     pub plain: Vec<TcpListener>,
     pub unix: Option<UnixListener>,
-    /// Connections wait in the queue of the system for this long.
+    /// How long connections wait in the listen backlog before accepting starts.
     pub delay: Duration,
 }
 
@@ -44,7 +44,7 @@ impl From<TcpListener> for Listeners {
     }
 }
 
-/// A connection. That of a Unix socket is held as a `TcpStream` too: reads and writes are the same calls, and
+/// A connection. A Unix socket connection is held as a `TcpStream` too: reads and writes are the same calls, and
 /// [`Stream`](super::stream::Stream) can get no further variant.
 pub(super) struct Accepted {
     pub stream: TcpStream,
@@ -69,7 +69,7 @@ impl Listeners {
         })
     }
 
-    /// Registers them with the current runtime.
+    /// Registers the sockets with the current runtime.
     pub(super) async fn start(self) -> io::Result<Accepting> {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
@@ -144,7 +144,7 @@ fn socket(family: AddressFamily) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Takes an address, and refuses connections until [`listen`]. `leaves_ipv4`: `::` does not take IPv4 too.
+/// Binds an address, which refuses connections until [`listen`]. With `leaves_ipv4`, `::` binds only IPv6.
 pub(crate) fn bind(address: SocketAddr, leaves_ipv4: bool) -> io::Result<TcpListener> {
     let socket = socket(if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 })?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -160,7 +160,7 @@ pub(crate) fn listen(socket: TcpListener) -> io::Result<TcpListener> {
     Ok(socket)
 }
 
-/// Replaces the socket that a dead server has left, but no live one and no other file.
+/// Listens on a Unix socket. Replaces a socket that a dead server left, but never a live one or another kind of file.
 #[expect(clippy::disallowed_methods, reason = "a socket, and no data")]
 pub(crate) fn listen_unix(path: &Path, mode: Option<u32>) -> io::Result<UnixListener> {
     let is_dead =
@@ -170,7 +170,7 @@ pub(crate) fn listen_unix(path: &Path, mode: Option<u32>) -> io::Result<UnixList
     }
     let socket = socket(AddressFamily::UNIX)?;
     net::bind(&socket, &SocketAddrUnix::new(path)?)?;
-    // Before any client can connect.
+    // Sets the mode before any client can connect.
     mode.into_iter().try_for_each(|mode| fs::set_permissions(path, Permissions::from_mode(mode)))?;
     net::listen(&socket, BACKLOG)?;
     Ok(socket.into())

@@ -42,9 +42,9 @@ const IS_MOVING: &str =
 /// The results of a batch.
 pub(crate) struct Outcomes {
     pub results: Vec<Result<Outcome>>,
-    /// The total length of their values.
+    /// The total length of the values in the results.
     pub len: usize,
-    /// Their memory. To be held until the reply is sent.
+    /// The memory of those values. Must be held until the reply is sent.
     pub share: Share,
 }
 
@@ -146,7 +146,7 @@ impl Service {
         Pending { reply: room.with(results), effect, barrier: Some(barrier) }
     }
 
-    /// The writes of a batch to moving slots take one turn together.
+    /// Waits for the throttle once for all of a batch's writes to moving slots.
     async fn wait_for_turn_of(&self, parts: &[Part<'_>]) {
         let (throttle, mut moving, mut bytes) = (self.node.topology().throttle(), None, 0);
         for Part { op, slot, .. } in parts.iter().filter(|part| throttle.covers(part.slot)) {
@@ -195,7 +195,7 @@ impl Service {
         ops: &[&Op],
         room: &Room<'_>,
     ) -> Result<Vec<Result<Outcome>>> {
-        // Writes are done, whatever the values of the reads need.
+        // Only reads can fail for lack of room. The writes have already happened.
         let fitting = |result: Result<Outcome>| match &result {
             Ok(Outcome::Found { value, .. }) => room.take(value.len()).and(result),
             _ => result,
@@ -216,7 +216,7 @@ impl Service {
         match &op.action {
             Action::Get => {
                 let entry = node.get_in(key).await?.ok_or_else(Error::key_not_found)?;
-                // Measuring a page is work, which a full reply can do without.
+                // Fails early if the reply is full, because measuring a page is work.
                 room.take(0)?;
                 let page = node.page(&entry, &Paging::default()).await?;
                 room.take(page.as_ref().map_or(entry.value_len(), |page| page.len))?;

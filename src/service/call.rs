@@ -27,9 +27,9 @@ pub(crate) const UNCONDITIONAL: &str = "an increment takes no condition";
 pub(crate) enum Kind {
     /// Reads entries. Any node answers, but with the consistency level QUORUM or ALL only the primary does.
     Read,
-    /// Changes entries: only the primary does.
+    /// Changes entries. Only the primary answers.
     Write,
-    /// Changes the members of the replica set, its primary, or the sets of the cluster: only the primary does.
+    /// Changes the members of the replica set, its primary, or the sets of the cluster. Only the primary answers.
     Arrange,
     /// Reports on this node.
     Report,
@@ -78,7 +78,7 @@ pub(crate) struct Seq {
 }
 
 impl Seq {
-    /// Of a write on this node.
+    /// The sequence number of a write on this node.
     pub(crate) fn of(node: &Node, lsn: u64) -> Seq {
         Seq { lsn, set: node.placement().map(|placement| placement.own) }
     }
@@ -116,7 +116,7 @@ impl Context {
 }
 
 /// # Errors
-/// `InvalidArgument` unless it is the number of a database.
+/// `InvalidArgument` unless `number` names a database.
 pub(crate) fn database(number: Option<u32>) -> Result<u16> {
     let known = number.and_then(|number| u16::try_from(number).ok()).filter(|number| *number < DATABASES);
     known.ok_or_else(|| Error::invalid(format!("the database must be a number from 0 to {}", DATABASES - 1)))
@@ -130,7 +130,7 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// `None` is a request that needs no pass.
+    /// Checks that the pass is still valid. `None` stands for a request that needs no pass.
     ///
     /// # Errors
     /// As [`Node::check_pass`].
@@ -142,21 +142,21 @@ impl Admission {
 /// The client of an operation, and the levels that it asks for.
 #[derive(Debug, Default)]
 pub(crate) struct Call {
-    /// `None`: it may read and write every key.
+    /// The client's pass. `None`: the client may read and write every key.
     pub pass: Option<Pass>,
     pub admission: Option<Arc<Admission>>,
-    /// For another node: the client's API key, the ids of the request, and who has forwarded it.
+    /// The headers to forward to another node: the client's API key, the ids of the request, and who has forwarded it.
     pub headers: HeaderMap,
     pub database: u16,
     pub consistency: Option<Consistency>,
     pub durability: Option<Level>,
     pub min_seq: Option<Seq>,
-    /// Set by a read whose outcome, also an absent key, may lack an acknowledged write.
+    /// Set by a read whose result, even an absent key, may miss an acknowledged write.
     pub was_stale: std::sync::atomic::AtomicBool,
 }
 
 impl Call {
-    /// The node that the client asks checks this, before it forwards anything: another node may not ask for keys.
+    /// Checks the client's right. The first node does so before it forwards anything, because another node may not require API keys.
     ///
     /// # Errors
     /// `PermissionDenied` unless the client has this right on this key or prefix.
@@ -190,7 +190,7 @@ pub(crate) struct Found {
     pub version: u64,
     pub content_type: String,
     pub expires_at: Option<u64>,
-    /// A replica has answered, whose data is at most this old.
+    /// If a replica answered, the maximum age of its data.
     pub staleness: Option<u64>,
 }
 
@@ -201,7 +201,7 @@ pub(crate) struct Receipt {
     pub created: bool,
     pub durability: Option<Level>,
     pub expires_at: Option<u64>,
-    /// As `Service::acks`.
+    /// How many nodes have the write, as `Service::acks` reports it.
     pub acks: Option<HeaderValue>,
 }
 

@@ -20,11 +20,11 @@ use crate::{
 pub(crate) enum Effect {
     /// Nothing: the request was refused.
     None,
-    /// It shows their state.
+    /// The reply shows the state of the data.
     Read,
-    /// It confirms one write.
+    /// The reply confirms one write.
     Wrote,
-    /// It may do both, as a batch does.
+    /// The reply may do both, as that of a batch does.
     Mixed,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct ConsistencyBarrier<'a> {
 }
 
 impl<'a> ConsistencyBarrier<'a> {
-    /// To be called before the request is handled. `None`: there is nothing to wait for.
+    /// Creates the barrier. Call it before the request is handled. Returns `None` if there is nothing to wait for.
     ///
     /// # Errors
     /// `Behind` at the level `ALL`, if a member is known not to answer.

@@ -8,14 +8,14 @@ use crate::node::{
     error::{Error, Result},
 };
 
-/// Which changes a client wants.
+/// The changes that a client subscribes to.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     pub prefix: Vec<u8>,
-    /// `None`: from now on.
+    /// The position to resume from. `None` starts from now.
     pub since: Option<ChangePlace>,
     pub kinds: Vec<EventKind>,
-    /// With the values, unless they are long.
+    /// Whether events include the values, unless they are long.
     pub values: bool,
     /// The replica set, in a cluster.
     pub set: Option<u16>,
@@ -58,16 +58,16 @@ impl EventKind {
 pub(crate) struct Event {
     /// Where another stream continues after this event.
     pub position: Option<ChangePlace>,
-    /// `None`: nothing has changed.
+    /// The kind of change; `None` if the event is only a position.
     pub kind: Option<EventKind>,
-    /// Milliseconds since 1970, as `expires_at`.
+    /// The time of the change, in milliseconds since 1970 like `expires_at`.
     pub at: u64,
-    /// `None` for a flush, and with `written_before`.
+    /// The changed key; `None` for a flush, and with `written_before`.
     pub key: Option<Bytes>,
-    /// Of a put or a touch.
+    /// The deadline after a put or a touch.
     pub expires_at: Option<u64>,
     pub put: Option<PutEvent>,
-    /// Of an eviction at startup: every string with a lower version is gone.
+    /// Set for an eviction at startup: every string with a lower version is gone.
     pub written_before: Option<u64>,
 }
 

@@ -43,7 +43,7 @@ const CLUSTER: HeaderName = HeaderName::from_static(name::header::CLUSTER);
 const COVERED_BY: HeaderName = HeaderName::from_static("emberkeep-covered-by");
 /// A member of a replica set has forwarded the request.
 const MEMBER: HeaderValue = HeaderValue::from_static("member");
-/// A second member has, because it had lost the lead when the request arrived.
+/// A second member has forwarded the request, because it was no longer the primary when the request arrived.
 const MEMBER_AGAIN: HeaderValue = HeaderValue::from_static("member-2");
 /// A replica that is in no replica set has forwarded the request.
 const OUTSIDE: HeaderValue = HeaderValue::from_static("replica");
@@ -77,11 +77,11 @@ pub(super) type Clients = Mutex<HashMap<(ThreadId, Address), Arc<Client>>>;
 #[derive(Debug)]
 pub(crate) struct Hop {
     pub to: Address,
-    /// What kind of node forwards it.
+    /// The kind of node that forwards the request.
     by: HeaderValue,
     /// The only key that the request can change, if that is known.
     pub(super) key: Option<Bytes>,
-    /// A copy may answer instead.
+    /// Set if a hot copy may answer instead.
     pub(super) hot: Option<Source>,
 }
 
@@ -90,7 +90,7 @@ impl Hop {
         Hop { to, by, key: None, hot: None }
     }
 
-    /// To one of these nodes of another replica set.
+    /// A hop to one of these nodes of another replica set.
     pub(super) fn to_set(node: &Node, nodes: &[Advertised], request: &HeaderMap) -> Result<Hop> {
         let by = request.get(FORWARDED_BY);
         let hops = by.and_then(|by| SETS.iter().position(|sets| sets == by)).map_or(0, |at| at + 1);
@@ -124,7 +124,7 @@ impl Hop {
     }
 }
 
-/// Refuses a request that another node has meant for someone else: for another cluster that had this address, or for the original
+/// Refuses a request that was meant for another receiver: another cluster that had this address, or the original
 /// of this detached copy. A replica of the copy would receive the map of the live cluster.
 pub(crate) fn check_received(node: &Node, kind: Kind, request: &HeaderMap) -> Result<()> {
     let is_other = |of: &HeaderValue| node.placement().is_none_or(|placement| *of != *placement.map.cluster);
@@ -155,14 +155,14 @@ pub(crate) fn is_from_member(request: &HeaderMap) -> bool {
     request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER || by == MEMBER_AGAIN)
 }
 
-/// `None` for a write of another set, to which the primary has forwarded it.
+/// Parses the LSN of a write. Returns `None` if the primary forwarded the write to another set.
 fn own_lsn(text: &str, own_set: Option<u16>) -> Option<Lsn> {
     let seq = Seq::parse(text)?;
     seq.set.is_none_or(|set| set == own_set.unwrap_or(FIRST)).then_some(Lsn(seq.lsn))
 }
 
 impl Service {
-    /// Tells the member that has forwarded a write what it must have before it passes the reply on, so that its client reads its own
+    /// Tells the member that forwarded a write which LSN to wait for before it passes the reply on, so that its client reads its own
     /// write there.
     pub(crate) fn cover(&self, cx: Context, reply: &mut HeaderMap) {
         let stats = self.node.stats();
@@ -250,7 +250,7 @@ impl Service {
             })?;
         // The member that the client has asked waits for the write.
         if node.is_member() && kind.changes_state() && hop.by != MEMBER_AGAIN {
-            // A primary of release 84258ad sends only the LSN of a single write.
+            // A primary that runs preview 2 sends only the LSN of a single write.
             let lsn = reply
                 .headers_mut()
                 .remove(COVERED_BY)

@@ -36,13 +36,13 @@ use crate::{
 
 /// How long a copy is served after it has arrived.
 const KEPT_FOR: Duration = Duration::from_millis(100);
-/// The memory of all copies, and the length of one.
+/// The maximum memory of all copies, and the maximum length of one.
 const BYTES_MAX: usize = 16 << 20;
 const LEN_MAX: u32 = 4 << 20;
-/// The forms that are tracked, and for how long after their last read.
+/// The most forms that are tracked, and how long each is kept after its last read.
 const FORMS_MAX: usize = 256;
 const FORM_IDLE_MAX: Duration = Duration::from_secs(10);
-/// Begins the media type of every collection.
+/// The prefix of the media type of every collection.
 const COLLECTION: &str = "application/vnd.emberkeep.";
 /// The headers on which a reply depends. The other node may judge an API key differently.
 const VARYING: [&str; 3] = ["accept-encoding", "authorization", "x-api-key"];
@@ -81,7 +81,7 @@ impl Tracked {
 #[derive(Default)]
 struct Fetch {
     covers: u64,
-    /// When it ended, and its copy, if the reply was fit for one.
+    /// When the fetch ended, and its copy if the reply could be copied.
     outcome: OnceCell<(Instant, Option<HotCopy>)>,
 }
 
@@ -197,7 +197,7 @@ impl HotCopies {
             was_copied: false,
         });
         let covers = tracked.reached.load(Relaxed);
-        // If every reader needs more, none would ever begin the fetch.
+        // Also replaces an unfinished fetch that covers too little. If every reader needs more, none would ever start it.
         if is_over(tracked) || !tracked.fetch.outcome.initialized() && tracked.fetch.covers < covers {
             tracked.was_copied = tracked.is_copied();
             tracked.fetch = Arc::new(Fetch { covers, ..Fetch::default() });
@@ -227,7 +227,7 @@ impl HotCopies {
 }
 
 impl HotCopy {
-    /// `None` if its key may have expired.
+    /// A reply from the copy; `None` if its key may have expired.
     fn reply(&self) -> Option<Response<Body>> {
         let (mut headers, age_ms) = (self.headers.clone(), self.asked_at.elapsed().as_millis() as u64 + 1);
         if let Some(ttl_ms) = field::<u64>(&headers, TTL_MS) {

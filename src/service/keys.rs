@@ -44,7 +44,7 @@ impl Service {
         .await
     }
 
-    /// The durability is that of `call`.
+    /// Writes a value, with the durability of `call`.
     pub(crate) async fn put(&self, call: &Call, put: Put<'_>) -> Result<Receipt> {
         let put = &Put { level: call.durability, ..put };
         call.check(Right::Writer, put.key)?;
@@ -54,7 +54,7 @@ impl Service {
         self.execute((call, Kind::Write, target), local, |hop| self.remote_put(call, hop, put)).await
     }
 
-    /// An absent key is `KeyNotFound`.
+    /// Deletes a key. Fails with `KeyNotFound` if it is absent.
     pub(crate) async fn delete(&self, call: &Call, key: &Bytes, condition: Condition<'_>) -> Result<Receipt> {
         call.check(Right::Writer, key)?;
         self.wait_for_turn(key, 0).await?;
@@ -66,7 +66,7 @@ impl Service {
         self.execute((call, Kind::Write, Target::Key(call.database, key.clone())), local, remote).await
     }
 
-    /// Returns the new value.
+    /// Adds to a counter, and returns the new value.
     pub(crate) async fn increment(
         &self,
         call: &Call,
@@ -137,7 +137,7 @@ impl Service {
         Ok(share.hold(page.json().await?))
     }
 
-    /// Clients that do not read their replies may hold all of the budget, so the wait is limited.
+    /// Reserves memory for a reply. The wait is limited, because clients that do not read their replies may hold the whole budget.
     async fn room_for(&self, len: usize, what: &'static str) -> Result<Share> {
         let share = timeout(READY_WAIT, self.inflated.share(len as u64)).await;
         share.map_err(|_| Error::new(Code::Overloaded, what))

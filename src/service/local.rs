@@ -31,7 +31,7 @@ const SEQ_WAIT: Duration = Duration::from_secs(5);
 pub(crate) struct Pending<T> {
     pub reply: T,
     pub effect: Effect,
-    /// The writes that it depends on.
+    /// The writes that the reply depends on.
     pub barrier: Option<AckBarrier>,
 }
 

@@ -173,7 +173,7 @@ impl Service {
             target += &format!("{}db={}", if target.contains('?') { '&' } else { '?' }, call.database);
         }
         let mut request = Request::new(Body::from(body));
-        // Only the key has no limit yet.
+        // Only a key that is too long can make the URI invalid: nothing has limited its length yet.
         *request.uri_mut() =
             target.parse().map_err(|_| Error::new(Code::KeyTooLarge, "the key is too long"))?;
         (*request.method_mut(), *request.headers_mut()) = (method, call.headers.clone());
@@ -280,7 +280,7 @@ enum WireValue<'a> {
 
 impl WireOp<'_> {
     fn of(op: &Op) -> WireOp<'_> {
-        // As text unless that needs escapes: another node has the same limit for the length of a batch.
+        // Sends the key as text unless that needs escapes, because the other node has the same limit on the length of a batch.
         let key =
             str::from_utf8(&op.key).ok().filter(|key| !key.contains(|c| matches!(c, ..' ' | '"' | '\\')));
         let if_version =
@@ -379,7 +379,7 @@ fn events_in(body: Body) -> Events {
     let state = (body.into_data_stream(), Decoder::default(), Ok(()));
     let next = |(mut pieces, mut decoder, mut end): (axum::body::BodyDataStream, Decoder, Result<()>)| async move {
         loop {
-            // The events before the end were sent first.
+            // Fails only now, so that the events before the end are delivered first.
             end?;
             let lost = || Error::new(Code::Behind, "the connection to the node with the changes was lost");
             let piece = pieces.next().await.and_then(Result::ok).ok_or_else(lost)?;

@@ -33,13 +33,13 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(25);
 /// Which replica set of a cluster answers a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Target {
-    /// The one that has this key of a database.
+    /// The set that has this key of a database.
     Key(u16, Bytes),
-    /// The one with this number.
+    /// The set with this number.
     Set(u16),
-    /// The one that keeps the map and the API keys.
+    /// The set that keeps the map and the API keys.
     First,
-    /// The one whose changes are watched. It must be named if there are several.
+    /// The set whose changes are watched. It must be named if there are several.
     Watched(Option<u16>),
     /// The set of this node.
     Any,
@@ -48,7 +48,7 @@ pub(crate) enum Target {
 /// Where a request is answered.
 pub(crate) enum Route {
     Forward(Hop),
-    /// `is_stale`: it is a read, and may miss an acknowledged write.
+    /// This node answers. `is_stale`: the request is a read that may miss an acknowledged write.
     Here {
         is_stale: bool,
     },
@@ -111,7 +111,7 @@ impl Service {
         headers: &HeaderMap,
     ) -> Result<Route> {
         let mut is_current: Option<bool> = None;
-        // Twice for such a read, because its key may move to another set while it waits.
+        // Such a read is routed twice, because its key may move to another set while it waits.
         loop {
             match (self.route(cx, target, headers).await?, is_current) {
                 (Some(hop), _) => return Ok(Route::Forward(hop)),
@@ -153,7 +153,7 @@ impl Service {
         Ok(hop)
     }
 
-    /// Skips nodes that refuse a connection.
+    /// A hop to one of these nodes of another set. Skips nodes that refuse a connection.
     async fn hop_to_set(&self, nodes: &[Advertised], headers: &HeaderMap) -> Result<Hop> {
         for _ in 1..nodes.len() {
             let hop = Hop::to_set(&self.node, nodes, headers)?;
@@ -202,7 +202,7 @@ impl Service {
             match self.route_current(cx, &target, &call.headers).await? {
                 Route::Here { is_stale } => call.was_stale.store(is_stale, Ordering::Relaxed),
                 Route::Forward(hop) => {
-                    // Also covers the body of the reply.
+                    // This timeout also covers the body of the reply.
                     let reply = timeout(cx.timeout, Box::pin(remote(hop))).await;
                     return reply.map_err(|_| kind.timed_out("another node does not answer"))?;
                 }

@@ -81,7 +81,7 @@ impl Service {
         };
         let next = |mut feed: Feed| async {
             let events = feed.next().await?;
-            // After the read, because these events may be newer than a revocation.
+            // Checks access after the read, because these events may be newer than a revocation.
             feed.node.access().check_log_reader(feed.pass.as_ref()).await?;
             feed.sent_at = Some(Instant::now());
             Ok(Some((events, feed)))
@@ -101,9 +101,9 @@ struct Feed {
     /// Proof of the client's API key, which may be revoked while the client watches.
     pass: Option<Pass>,
     pending: VecDeque<Change>,
-    /// The memory of their values.
+    /// The memory of the values in `pending`.
     share: Share,
-    /// The last one that was sent.
+    /// The last position that was sent.
     position: Option<ChangePlace>,
     sent_at: Option<Instant>,
     _permit: OwnedSemaphorePermit,
@@ -127,7 +127,7 @@ impl Feed {
             if !events.is_empty() {
                 return Ok(events);
             }
-            // Also at first: a client that is disconnected before the first change can resume from there.
+            // A position is also the first event, so a client that is disconnected before any change can resume from there.
             if self.sent_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
                 self.position = self.changes.place().or(self.position);
                 return Ok(vec![Event { position: self.position, ..Event::default() }]);
@@ -144,7 +144,7 @@ impl Feed {
             What::Put(written) if written.entry.is_some() => written.value_len as u64,
             _ => 0,
         };
-        // Once as stored, and at worst six times as long in JSON.
+        // Each value is in memory once as stored, and once as JSON, which is at worst six times as long.
         let bytes = 7 * changes.iter().map(value_len).sum::<u64>();
         self.share = Share::default();
         if !self.budget.extend(&mut self.share, bytes) {

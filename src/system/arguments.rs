@@ -14,7 +14,7 @@ use std::{
 const START_STACK: usize = 28;
 const WORD: usize = size_of::<usize>();
 
-/// Shows `shown` for the arguments `real`, each with the same length. Call it before any thread starts.
+/// Replaces the arguments `real` with `shown` in the process list. Each keeps its length. Call it before any thread starts.
 #[expect(clippy::disallowed_methods, reason = "the memory of this process, and no data")]
 pub(crate) fn show_as(real: &[OsString], shown: &[Vec<u8>]) -> io::Result<()> {
     let pairs = real.iter().map(|real| real.as_bytes()).zip(shown);

@@ -37,7 +37,7 @@ use crate::{
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Batch {
-    /// Their number, and as many of them as a batch may have.
+    /// The number of operations sent, and the operations themselves up to the limit of a batch.
     #[serde(deserialize_with = "ops")]
     ops: (usize, Vec<NodeResult<Op>>),
 }

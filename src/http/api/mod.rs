@@ -3,7 +3,7 @@
 //! | file | routes |
 //! |---|---|
 //! | `values` | `/v1/keys/{key}`: raw bytes in, raw bytes out; `key` and `conditional` read its path and its conditions |
-//! | `pages` | the same for a collection: JSON out |
+//! | `pages` | `/v1/keys/{key}` for a collection: JSON out |
 //! | `listing` | `/v1/keys` |
 //! | `batch` | `/v1/batch` |
 //! | `watch` | `/v1/watch` |

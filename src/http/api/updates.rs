@@ -52,7 +52,7 @@ pub(crate) async fn increment(State(app): Shared, request: Request) -> Result<Re
     Ok(put_reply(&app, response, &written))
 }
 
-/// A body that was ignored would make `curl -d 5` add 1.
+/// Refuses a request with a body. If the body were ignored, `curl -d 5` would add 1.
 async fn without_body(app: &App, request: Request) -> Result<Parts> {
     let (parts, body) = request.into_parts();
     match app.bodies.read(&parts, body, 0, app.settings.body_deadline).await {

@@ -27,7 +27,7 @@ use crate::{
 pub(crate) const MEDIA_TYPE: &str = "text/event-stream";
 pub(crate) const PARAMETERS: [&str; 7] = ["db", "prefix", "prefix64", "since", "events", "values", "set"];
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// The pause of a client before it reconnects.
+/// How long a client waits before it reconnects.
 const RETRY: &str = "retry: 1000\n";
 
 pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Response> {
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_that_does_not_exist_is_named() {
+    fn an_unknown_event_kind_is_named_in_the_error() {
         assert_eq!(kinds_of(Some("put,evict")).unwrap(), [EventKind::Put, EventKind::Evict]);
         assert_eq!(kinds_of(None).unwrap(), EventKind::ALL);
         assert!(kinds_of(Some("put,set")).unwrap_err().detail().contains("\"set\""));

@@ -124,7 +124,7 @@ pub(super) fn answer(request: Bytes) -> Result<Bytes> {
         }
         Some(Question::FileByName(name)) => FILES.iter().find(|(file, _)| file.name == *name),
         Some(Question::FileWithSymbol(symbol)) => FILES.iter().find(|(file, _)| file.has(symbol)),
-        // The others ask for extensions, and there are none.
+        // The other requests ask for extensions, and there are none.
         None => None,
     };
     answer.files = found.map(|(_, bytes)| Files { files: vec![bytes.clone()] });
@@ -137,7 +137,7 @@ pub(super) fn answer(request: Bytes) -> Result<Bytes> {
 }
 
 impl File {
-    /// Whether it declares this symbol, or the one that contains it.
+    /// Whether the file declares this symbol, or the symbol that contains it.
     fn has(&self, symbol: &str) -> bool {
         let name =
             symbol.strip_prefix(&self.package).and_then(|rest| rest.strip_prefix('.')?.split('.').next());

@@ -23,10 +23,10 @@ const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const CODE: HeaderName = HeaderName::from_static(name::header::CODE);
 const VERSION: HeaderName = HeaderName::from_static(name::header::VERSION);
-/// What a message escapes, beside all that is not ASCII.
+/// The characters that a status message escapes, in addition to all non-ASCII ones.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// The outermost layer: makes a reply one of gRPC, and its error a status.
+/// The outermost layer: turns a reply into a gRPC reply, and its error into a status.
 pub(super) fn translate<S: Next>(
     _: &Arc<Scope<()>>,
     request: Request,
@@ -46,7 +46,7 @@ pub(super) fn ok() -> HeaderMap {
     HeaderMap::from_iter([(STATUS, HeaderValue::from_static("0"))])
 }
 
-/// The client's own deadline has passed, which is no error of the server.
+/// The status when the client's own deadline has passed, which is not a server error.
 pub(super) fn expired() -> HeaderMap {
     let mut map = failed(&Error::new(
         Code::OutcomeUnknown,

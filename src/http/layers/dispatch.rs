@@ -130,7 +130,7 @@ async fn here(
     Ok(response)
 }
 
-/// Says how many nodes have a write whose client has asked for a level.
+/// Reports how many nodes have a write, if its client asked for a consistency level.
 fn put_acks(app: &App, cx: Context, response: &mut Response) {
     if cx.kind.changes_state() && cx.consistency.is_some() && response.status().is_success() {
         let acks = app.service.acks(cx, response.extensions().get::<Written>().is_some());
@@ -138,7 +138,7 @@ fn put_acks(app: &App, cx: Context, response: &mut Response) {
     }
 }
 
-/// A handler says in the extensions of its reply what it has done.
+/// Builds the pending reply from the extensions in which the handler reports what it did.
 fn pending(reply: Response, writes: bool) -> Pending<Response> {
     let (said, status) = (reply.extensions(), reply.status());
     if let Some(written) = said.get::<Written>() {
@@ -182,7 +182,7 @@ async fn anywhere(
         let is_stale = matches!(route, Route::Here { is_stale: true });
         if let Route::Forward(hop) = route {
             if is_restricted && subject == Subject::Batch {
-                // With this, the handler forwards the operations that are permitted.
+                // With the context, the handler itself forwards the operations that are permitted.
                 request.extensions_mut().insert(cx);
                 let Ok(mut reply) = next.call(request).await;
                 put_acks(app, cx, &mut reply);
@@ -206,7 +206,7 @@ async fn anywhere(
     }
 }
 
-/// Tells a client that wants to contact the right node itself where that is.
+/// Redirects a client that wants to contact the right node itself.
 fn redirect(error: Error, hop: &Hop, uri: &axum::http::Uri) -> Result<Response> {
     if error.code() != Code::Misdirected {
         return Err(error);

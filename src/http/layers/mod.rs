@@ -3,7 +3,7 @@
 //! | layer | job |
 //! |---|---|
 //! | `observe` | counts and logs the request |
-//! | `envelope` | its id, the body of an error, and the headers of `cors` |
+//! | `envelope` | adds the request id, the body of an error, and the headers of `cors` |
 //! | `admit` | checks the API key (`caller`) or the peer key, the host, and the `origin` of a web page |
 //! | `dispatch` | forwards the request to another node, or holds back its reply until its levels are reached |
 
@@ -22,7 +22,7 @@ use tower::{Layer, Service, layer::layer_fn, service_fn};
 
 use super::endpoint::Endpoint;
 
-/// Errors are replies too.
+/// The result of a layer. It never fails, because errors are replies too.
 pub(super) type Reply = Result<Response, Infallible>;
 
 /// A handler, or a layer with all that is inside it. It is always ready.

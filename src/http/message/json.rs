@@ -73,7 +73,7 @@ pub(crate) fn body_len_max(node: &Node) -> u64 {
     2 * node.value_len_max() + JSON_OVERHEAD
 }
 
-/// A body that is to be JSON, without its byte order mark.
+/// Returns a body that should be JSON, without its byte order mark.
 pub(crate) fn json_bytes(bytes: &[u8]) -> Result<&[u8]> {
     match input::kind_of(bytes) {
         Some(kind) => Err(Error::invalid(format!("the body must be a JSON object, and it is {kind}"))),
@@ -117,7 +117,7 @@ pub(crate) fn json_reply(body: Value) -> Response {
     json_text(body.to_string())
 }
 
-/// As [`json_reply`], for a body that is text already.
+/// Builds a reply like [`json_reply`] from a body that is already serialized.
 pub(crate) fn json_text(body: impl Into<Body>) -> Response {
     let mut response = reply(StatusCode::OK, body.into());
     let map = response.headers_mut();

@@ -99,7 +99,7 @@ pub(crate) async fn messages(State(app): Shared, mut request: Request) -> Result
     }))
 }
 
-/// An admin's key is enough to read the log, but not for a link: it votes and writes, and would outlive the revocation of the key.
+/// Refuses an API key. An admin's key may read the log, but a link votes and writes, and would outlive the key's revocation.
 fn refuse_api_key(request: &Request, who: &str) -> Result<()> {
     if request.extensions().get::<Pass>().is_some_and(Pass::has_key) {
         let what = format!("{who} need the same --peer-key-file, a client's key is not enough");

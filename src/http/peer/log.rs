@@ -6,7 +6,7 @@
 //! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
 //! | `POST /v1/log/lease?id=ID&after=LSN[&snapshot=LSN][&done=N&left=N&steps=N][&end=true]` | keeps that log and snapshot for 20 s; a backup adds its progress |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
-//! | the same with `Prefer: respond-async` | that of a verified snapshot; 202 until it is ready |
+//! | `GET /v1/log/snapshot` with `Prefer: respond-async` | the description of a verified snapshot; 202 until it is ready |
 //! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
 //! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
 //! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
@@ -237,12 +237,13 @@ fn format_max(request: &Request) -> u16 {
     request.headers().get(FORMAT_HEADER).and_then(|format| format.to_str().ok()?.parse().ok()).unwrap_or(1)
 }
 
-/// Leases came with the release that reads this format.
+/// Whether the caller takes leases. They were introduced in the release that reads `FORMAT_OPERATIONS`.
 fn takes_leases(request: &Request) -> bool {
     format_max(request) >= FORMAT_OPERATIONS
 }
 
-/// Not `NeedsUpgrade`: a replica takes its status 409 for a fork, and would advise to discard data.
+/// Refuses a caller that cannot read the format of the data. The error is not `NeedsUpgrade`: a replica takes status 409 for a
+/// fork, and would advise discarding data.
 fn refuse_old(node: &Node, format_max: u16) -> Result<()> {
     let version = node.config().format_version();
     if version > format_max { Err(Error::invalid(too_new(version)).into()) } else { Ok(()) }

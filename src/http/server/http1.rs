@@ -38,7 +38,7 @@ pub(super) async fn run(
         has_request.set(true);
         let (mut request, unread) = unread::watch(request);
         request.extensions_mut().insert(caller.clone());
-        // Clients that read the header send this one (RFC 2068, section 19.7.1).
+        // Clients that read the `Keep-Alive` header of a reply send `Connection: keep-alive` (RFC 2068, section 19.7.1).
         let wants_keep_alive = request
             .headers()
             .get(header::CONNECTION)
@@ -61,7 +61,7 @@ pub(super) async fn run(
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        // It begins at the end of the last reply.
+        // This timeout starts at the end of the last reply.
         .header_read_timeout(*idle_timeout)
         .max_header_size(HEADER_BYTES_MAX)
         .serve_connection(Guarded::new(stream, settings), handler)

@@ -50,7 +50,7 @@ pub(super) struct Routers {
 
 /// The HTTP protocol.
 pub(super) struct Http {
-    /// Builds them for a thread.
+    /// Builds the routers for a thread.
     pub routers: Box<dyn Fn() -> Routers + Send + Sync>,
     pub edge: Arc<Edge>,
     pub settings: HttpSettings,
@@ -76,7 +76,7 @@ impl Http {
     }
 }
 
-/// Removes the length that the router adds to every reply, from one that can have no body.
+/// Removes the `Content-Length` that the router adds to every reply, if the status allows no body.
 fn without_empty_length(mut response: Response) -> Response {
     if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         response.headers_mut().remove(header::CONTENT_LENGTH);

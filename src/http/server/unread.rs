@@ -22,12 +22,12 @@ use tokio::{
     time::timeout,
 };
 
-/// A longer rest costs more than a new connection.
+/// The most bytes that are discarded. Reading more costs more than a new connection.
 const DISCARDED_MAX: u64 = 256 << 10;
-/// The longest that a reply waits for the rest.
+/// How long a reply waits for the rest of the request body, at most.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// Gets the body of a request if that is dropped before its end.
+/// Receives the body of a request if it is dropped before its end.
 pub(super) struct Unread {
     rest: oneshot::Receiver<Incoming>,
     /// The client waits for `100 Continue`. Reading would ask it to send a body that is refused.
@@ -36,7 +36,7 @@ pub(super) struct Unread {
 
 struct Watched(Option<(Incoming, oneshot::Sender<Incoming>)>);
 
-/// `None`: the request has no body.
+/// Wraps the body of a request, to get back its unread rest. Returns no `Unread` if the request has no body.
 pub(super) fn watch(request: Request<Incoming>) -> (Request<Body>, Option<Unread>) {
     if request.body().is_end_stream() {
         return (request.map(Body::new), None);
@@ -102,7 +102,7 @@ impl HttpBody for Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         if let Some((body, sender)) = self.0.take() {
-            // Fails if the reply has left.
+            // Fails if the reply was already sent.
             sender.send(body).ok();
         }
     }

@@ -19,7 +19,7 @@ use tokio::{sync::Notify, time::sleep};
 
 use crate::node::traffic::unread::{SlowReader, Unread};
 
-/// Shorter pieces fit into the buffers that every connection has.
+/// The shortest piece that is counted. Shorter ones fit into the buffers that every connection has.
 const COUNTED_MIN: usize = 64 << 10;
 /// A client that takes [`SENT_MIN`] bytes in this time is reading, and does not count.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const SENT_MIN: usize = 16 << 10;
 pub(super) struct UnsentBytes {
     client: SocketAddr,
     bytes: AtomicUsize,
-    /// Since the last count.
+    /// Bytes sent since the last count.
     sent: AtomicUsize,
     added: Notify,
     disconnected: Notify,
@@ -96,7 +96,7 @@ impl SlowReader for UnsentBytes {
     }
 }
 
-/// Unlike `map_frame`, it keeps the length of the body.
+/// A body whose pieces are counted. Unlike `map_frame`, it keeps the length of the body.
 pub(super) struct CountedBody(Body, Arc<UnsentBytes>);
 
 impl HttpBody for CountedBody {
