@@ -12,7 +12,7 @@ use crate::{
 /// A trace takes this long in simulated time.
 const SECONDS: usize = 1000;
 
-/// Prints both, and the mean error in points without today's size, which is measured.
+/// Prints the real and predicted hit ratios, and the mean error in points. The mean omits the current size, which is measured.
 pub fn compare(requests: &[Request], cache: Cache) -> Result<(), Box<dyn Error>> {
     let (mut real, mut predicted) = (Vec::new(), [0.0; 4]);
     for factor in MEMORY_FACTORS {

@@ -14,7 +14,7 @@ const WARM_UP: usize = 10;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Prints the percentage of hits without a restart, and after four kinds of it. A snapshot is taken halfway through the warm-up.
+/// Prints the hit ratio without a restart, and after four kinds of restart. A snapshot is taken halfway through the warm-up.
 /// After a kill or a failover the access state is half a capacity of requests old; a follower also has the sampled hits.
 pub fn compare(requests: &[Request], cache: Cache) -> Result<()> {
     let capacity = cache.max_items.unwrap_or_default() as usize;

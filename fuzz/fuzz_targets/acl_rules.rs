@@ -20,7 +20,7 @@ fuzz_target!(init: check_server(), |data: &[u8]| {
     assert_eq!(again, Ok((rules, user)));
 });
 
-/// A server that refuses every user would pass all checks.
+/// Checks that the server accepts a user. A server that refuses every user would pass all other checks.
 fn check_server() {
     define(std::iter::empty()).expect("this server can have users");
 }

@@ -1,5 +1,5 @@
-//! Transactions on collections against a plain model (`lab::transactions`). Each piece of the input is one; its first byte says
-//! what happens before it.
+//! Transactions on collections against a plain model (`lab::transactions`). Each piece of the input is one transaction, and its
+//! first byte says what happens before that transaction.
 #![no_main]
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use emberkeep_storage::{Key, lab::transactions};
 use libfuzzer_sys::fuzz_target;
 
 const PIECE_LEN: usize = 24;
-/// So that the collections stay small enough for one frame.
+/// Keeps the collections small enough for one frame.
 const PIECES_MAX: usize = 100;
 
 fuzz_target!(|data: &[u8]| {

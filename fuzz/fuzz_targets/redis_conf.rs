@@ -14,10 +14,10 @@ const PASSWORD: &str = "qzj7!xkv9";
 const SHOWN: [&str; 6] = ["include", "dir", "file", "config", "tls-", "user"];
 
 fuzz_target!(|data: &[u8]| {
-    // Quotes and escapes can stand within a word.
+    // Quotes and escapes can occur inside a word.
     let text = String::from_utf8_lossy(data).to_ascii_lowercase();
     let plain = text.replace(['"', '\'', '\\'], "");
-    // No path leads to another directory.
+    // Skips inputs with a path that could lead to another directory.
     if ["/", "..", "x2f", "x2e"].iter().any(|part| plain.contains(part)) {
         return;
     }

@@ -28,7 +28,7 @@ pub fn open(machine: &Machine) -> Engine {
     engine
 }
 
-/// Kills the engine and starts another, which must serve the same.
+/// Kills the engine and starts another, which must serve the same data.
 pub fn restart(machine: &mut Machine, engine: Engine) -> Engine {
     engine.sync().wait().expect("the disk is sound");
     engine.check();

@@ -17,7 +17,7 @@ use emberkeep_storage::{
     Components, Engine, Fsync, Settings, format::FORMAT_VERSION_LATEST, sim::disk::SimDisk,
 };
 
-/// No reply takes longer.
+/// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Starts a server on a free loopback port, and returns its address.
@@ -25,7 +25,7 @@ pub fn serve() -> SocketAddr {
     listen(settings(Fsync::Off), components())
 }
 
-/// As [`serve`], with the format version that stored users need.
+/// Starts a server like [`serve`], with the format version that stored users need.
 pub fn serve_with_users() -> SocketAddr {
     let (settings, components) = (settings(Fsync::Never), components());
     let engine = Engine::open(settings.clone(), components.clone()).expect("an empty directory opens");
@@ -50,7 +50,7 @@ fn listen(settings: Settings, components: Components) -> SocketAddr {
         Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).expect("the directory opens"));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");
-    // It serves until the process ends.
+    // The server runs until the process ends.
     let requests = Arc::new(Budget::new(512 << 20));
     std::mem::forget(
         resp::serve(listener, node, requests, RespSettings::default(), None).expect("threads can be started"),

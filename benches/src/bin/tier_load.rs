@@ -25,7 +25,7 @@ struct Load {
     port: u16,
     kind: String,
     keys: u64,
-    /// 0 for a uniform distribution.
+    /// The Zipf exponent; 0 for a uniform distribution.
     zipf: f64,
     connections: u64,
     pipeline: u64,

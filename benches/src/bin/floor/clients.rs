@@ -34,7 +34,7 @@ struct State {
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-/// `commit` makes a group durable: keys and values, each after its length.
+/// Serves both ports. `commit` makes a group of length-prefixed keys and values durable.
 pub(crate) fn serve<F>(
     http: TcpListener,
     resp: TcpListener,
@@ -88,7 +88,7 @@ impl Server {
     ) -> io::Result<()> {
         loop {
             self.joined.notified().await;
-            // Lets the answered clients join. A lone client waits for no other.
+            // Lets the clients that were just answered join the group. A lone client does not wait.
             let mut joined = 1;
             while self.lock().waiting.len() > joined {
                 joined = self.lock().waiting.len();
@@ -111,7 +111,7 @@ impl Server {
             let mut rest = &input[..];
             while let Some(request) = Request::take(&mut rest) {
                 let Some(value) = request.value else {
-                    // Also for the `INFO` with which `emberkeep bench` begins.
+                    // This also answers the `INFO` with which `emberkeep bench` begins.
                     request.reply(self.lock().map.get(request.key), &mut output);
                     continue;
                 };

@@ -32,7 +32,7 @@ use std::{
 use mio::{Events, Interest, Poll, Token, unix::SourceFd};
 use wire::Request;
 
-/// The log is written in a circle, over blocks that exist.
+/// The log is a ring buffer: it overwrites blocks that are already allocated.
 const LOG_LEN: u64 = 64 << 20;
 const BLOCK_LEN: usize = 4096;
 const READ_LEN: usize = 64 << 10;
@@ -84,7 +84,7 @@ fn serve(mut sockets: Sockets, mut log: Option<Log>, mut follower: Option<TcpStr
     let is_logged = log.is_some() || follower.is_some();
     loop {
         sockets.receive(&mut ready, |_, _| Ok(()))?;
-        // Room for its length.
+        // Reserves room for the length of the group.
         group.clear();
         group.extend([0; 4]);
         for id in &ready {
@@ -173,7 +173,7 @@ struct Log {
 impl Log {
     fn create(path: &str) -> io::Result<Log> {
         let mut file = File::create(path)?;
-        // In single pages: a sync writes a large page of the cache as a whole.
+        // Writes one page at a time, because a sync writes a large page of the page cache as a whole.
         (0..LOG_LEN / BLOCK_LEN as u64).try_for_each(|_| file.write_all(&[0; BLOCK_LEN]))?;
         file.sync_all().map(|()| Log { file, end: 0 })
     }

@@ -1,6 +1,6 @@
 //! Just enough of RESP and HTTP for the load generators. Every command but `SET` is taken for `GET`, and nothing is validated.
 
-/// A request. Without a value it reads.
+/// A request: a write if it has a value, otherwise a read.
 pub struct Request<'a> {
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,

@@ -16,7 +16,7 @@ use crate::{
     clients::{self, register, runtime},
 };
 
-/// Keys and values, each after its length.
+/// Length-prefixed keys and values.
 #[derive(Clone, Debug)]
 struct Group(Bytes);
 

@@ -105,7 +105,7 @@ impl RaftNetworkV2<Types> for Follower {
         _: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        // The measurement would go on with two members.
+        // Exits, because the measurement would otherwise continue with only two members.
         eprintln!("a follower is too far behind");
         std::process::exit(1)
     }

@@ -52,7 +52,7 @@ impl Entries {
 async fn sync(mut log: Log, mut unsynced: mpsc::UnboundedReceiver<Unsynced>) {
     let mut bytes = Vec::new();
     while let Some((groups, done)) = unsynced.recv().await {
-        // The entries leave for the followers first.
+        // Yields, so that the entries are sent to the followers first.
         tokio::task::yield_now().await;
         bytes.clear();
         groups.iter().for_each(|group| bytes.extend_from_slice(&group.0));
