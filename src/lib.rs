@@ -36,6 +36,7 @@ pub mod replica_set;
 pub mod replication;
 pub mod resp;
 mod service;
+mod settings;
 mod sync;
 pub mod system;
 #[cfg(test)]

@@ -25,15 +25,15 @@ JSON works too. A flag overrides the environment (EMBERKEEP_MAX_MEMORY), and the
 #[command(arg_required_else_help = true, after_help = FORMAT)]
 pub(super) struct ConfigFlags {
     #[command(subcommand)]
-    command: Config,
+    command: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Config {
+enum Action {
     /// Check the settings without starting a server.
-    Check(Box<ServeFlags>),
+    Check(ServeFlags),
     /// Print the settings that a server would use.
-    Show(Box<ShowFlags>),
+    Show(ShowFlags),
     /// Print a settings file with every setting, its meaning and its default.
     Default,
 }
@@ -50,19 +50,19 @@ struct ShowFlags {
 /// Runs the command. `given`: the settings that were given, and where.
 pub(super) fn run(flags: ConfigFlags, given: &[sources::Given]) -> Result<ExitCode, Failed> {
     let text = match flags.command {
-        Config::Check(serve) => {
+        Action::Check(serve) => {
             if let Some(why) = sources::repeated(given).next() {
                 return Err(Failed::usage(Error::invalid(why)));
             }
-            let (settings, _) = serve.into_all_settings().map_err(Failed::usage)?;
-            settings.tls.as_ref().map(load_tls).transpose().map_err(Failed::usage)?;
+            let config = serve.config().map_err(Failed::usage)?;
+            config.server.tls.as_ref().map(load_tls).transpose().map_err(Failed::usage)?;
             "the settings are valid\n".to_owned()
         }
-        Config::Show(show) => {
-            show.serve.into_all_settings().map_err(Failed::usage)?;
+        Action::Show(show) => {
+            show.serve.config().map_err(Failed::usage)?;
             format_settings(given, show.origin)
         }
-        Config::Default => commented(),
+        Action::Default => commented(),
     };
     // A closed stdout is not an error.
     io::stdout().write_all(text.as_bytes()).ok();
@@ -163,7 +163,7 @@ mod tests {
     use clap::{Command, FromArgMatches};
 
     use super::*;
-    use crate::config::ServerSettings;
+    use crate::settings::Config;
 
     /// Passes each default that a help text names as the value of its flag.
     #[test]
@@ -180,9 +180,11 @@ mod tests {
             }
         }
         assert!(argv.len() > 15, "{argv:?}");
-        let matches = ServeFlags::augment_args(Command::new("emberkeep")).get_matches_from(argv);
-        let settings = ServeFlags::from_arg_matches(&matches).unwrap().into_all_settings().unwrap().0;
-        assert_eq!(settings, ServerSettings::default());
+        let config = |argv: &[String]| {
+            let matches = ServeFlags::augment_args(Command::new("emberkeep")).get_matches_from(argv);
+            ServeFlags::from_arg_matches(&matches).unwrap().config().unwrap()
+        };
+        assert_eq!(config(&argv), Config { has_eviction: true, ..config(&argv[..1]) });
     }
 
     #[test]

@@ -12,18 +12,14 @@ use std::{
 use clap::Args as ClapArgs;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{
-    crash_explore,
-    exit::Failed,
-    flag_values::Limit,
-    serve_flags::{FsyncFlag, LimitFlags, by_flag},
-};
+use super::{crash_explore, exit::Failed, serve_flags::LimitFlags};
 use crate::{
     config::{ServerSettings, units},
     node::{
         Fsync,
         error::{Code, Error, Result},
     },
+    settings::{FsyncFlag, Limit, by_flag},
     tool::crash_test::{self, CLIENTS_MAX, Counts, Options, ReplicaSet, Verdict},
 };
 

@@ -10,6 +10,7 @@ use clap::Args;
 use super::{exit::Failed, files, serve_flags::ServeFlags};
 use crate::{
     node::Fsync,
+    settings::Config,
     tool::doctor::{self, Verdict},
 };
 
@@ -35,11 +36,11 @@ pub(super) struct DoctorFlags {
 }
 
 pub(super) fn run(flags: DoctorFlags) -> Result<ExitCode, Failed> {
-    let (settings, more) = flags.server.into_all_settings().map_err(Failed::usage)?;
+    let Config { server: settings, tier, .. } = flags.server.config().map_err(Failed::usage)?;
     let is_without_disks = settings.engine.fsync == Fsync::Off && !settings.peers.members.is_empty();
     let judge = if is_without_disks { doctor::judge_without_disks } else { doctor::judge };
     let facts = doctor::facts(&settings, files::allowed_and_needed(&settings));
-    let mut checks = more.tier.map_or_else(|| judge(&facts), |tier| doctor::judge_with_tier(&facts, &tier));
+    let mut checks = tier.map_or_else(|| judge(&facts), |tier| doctor::judge_with_tier(&facts, &tier));
     checks.extend(doctor::data_check(&settings.engine.data_dir));
     let text = if flags.json { format!("{:#}\n", doctor::json(&checks)) } else { doctor::text(&checks) };
     // If stdout is closed, the exit code still reports the worst verdict.

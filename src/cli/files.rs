@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_always_room_for_somebody() {
+    fn each_port_keeps_at_least_one_connection() {
         assert_eq!(shares(3, KEPT, 4096, 10_000), Some((1, 1)));
     }
 }

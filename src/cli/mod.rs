@@ -3,7 +3,6 @@
 mod aof;
 mod args;
 mod argv;
-mod autoscale_flags;
 mod backup;
 mod bench;
 mod cluster;
@@ -15,27 +14,21 @@ mod doctor;
 mod exit;
 mod export;
 mod files;
-mod flag_values;
 mod generated;
 mod go_back;
 mod health;
 mod import;
 mod key;
-mod log_flags;
 mod node;
 mod notify;
 mod peers;
-mod redis_flags;
 mod redis_server;
 mod reload;
 mod replica_set;
 mod secrets;
-mod sections;
 mod serve;
 mod serve_flags;
-mod settings;
 mod sources;
-mod tier_flags;
 mod tool;
 mod url;
 
@@ -52,13 +45,9 @@ pub use self::aof::read_append_only;
 use self::{
     args::{Args, Command},
     serve_flags::ServeFlags,
-    settings::MoreSettings,
 };
 use crate::{
-    config::{ServerSettings, log::LogSettings},
-    name,
-    node::error::Error,
-    observe, system,
+    config::log::LogSettings, name, node::error::Error, observe, resp::RedisConf, settings::Config, system,
 };
 
 /// Runs the program with these arguments, the first being its own name. If they are those of the process, the passwords in
@@ -169,13 +158,11 @@ fn with_sources(mut argv: Vec<OsString>) -> Result<(Vec<OsString>, Vec<sources::
 }
 
 /// The settings that the arguments, the environment and the file have now.
-fn settings_of(argv: Vec<OsString>) -> Result<(ServerSettings, MoreSettings), Error> {
+fn settings_of(argv: Vec<OsString>) -> Result<Config, Error> {
     let (argv, _) = with_sources(argv)?;
     let args = Args::try_parse_from(&argv).map_err(|e| Error::invalid(secrets::usage_message(e, &argv)))?;
     let flags = if let Some(Command::Serve(flags)) = args.command { flags } else { args.serve };
-    flags
-        .into_all_settings()
-        .map_err(|e| Error::new(e.code(), secrets::without_logins(usage(e).text(), &argv)))
+    flags.config().map_err(|e| Error::new(e.code(), secrets::without_logins(usage(e).text(), &argv)))
 }
 
 fn serve(
@@ -184,10 +171,10 @@ fn serve(
     given: &[sources::Given],
 ) -> Result<ExitCode, exit::Failed> {
     allocator::tune();
-    let (settings, more) = flags.into_all_settings().map_err(usage)?;
-    observe::init_log(&settings.log).map_err(usage)?;
+    let config = flags.config().map_err(usage)?;
+    observe::init_log(&config.server.log).map_err(usage)?;
     sources::repeated(given).for_each(|why| tracing::warn!("{why}"));
-    serve::run(settings, more, Box::new(move || settings_of(as_given.clone())))?;
+    serve::run(config, RedisConf::default(), Box::new(move || settings_of(as_given.clone())))?;
     Ok(ExitCode::SUCCESS)
 }
 

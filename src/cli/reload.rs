@@ -2,73 +2,49 @@
 //!
 //! All or nothing: if any setting is wrong, none changes, and the error is logged.
 
-use std::{path::Path, sync::Arc};
+use std::sync::Arc;
 
 use tokio::signal::unix::Signal;
 
-use super::settings::MoreSettings;
 use crate::{
     config::ServerSettings,
     node::{Fsync, Node, error::Result, live::Change},
+    settings::Config,
 };
 
 /// Reads the settings again, from the same sources as the start.
-pub(super) type Reread = Box<dyn Fn() -> Result<(ServerSettings, MoreSettings)> + Send + Sync>;
+pub(super) type Reread = Box<dyn Fn() -> Result<Config> + Send + Sync>;
 
 /// Handles SIGHUP while the server runs. `started`: the settings of the start.
-pub(super) async fn on_hangup(
-    mut hangups: Signal,
-    node: Arc<Node>,
-    (started, more): (ServerSettings, MoreSettings),
-    reread: Reread,
-) {
-    let mut now = (started.clone(), more.clone());
+pub(super) async fn on_hangup(mut hangups: Signal, node: Arc<Node>, started: Config, reread: Reread) {
+    let mut now = started.clone();
     while hangups.recv().await.is_some() {
-        let changed = match reread() {
-            Ok((next, next_more)) => apply(&node, &now, &next, &next_more).await.map(|()| {
-                node.engine().set_checkpoint_interval(next_more.checkpoint_interval);
-                if needs_restart(&started, &next)
-                    || tier_dir(&more) != tier_dir(&next_more)
-                    || more
-                        != (MoreSettings {
-                            tier: more.tier.clone(),
-                            checkpoint_interval: more.checkpoint_interval,
-                            scope: more.scope,
-                            ..next_more.clone()
-                        })
-                {
-                    tracing::warn!("the settings were read again; some changes need a restart");
-                } else {
-                    tracing::info!("the settings were read again");
-                }
-                (next, next_more)
-            }),
+        let applied = match reread() {
+            Ok(next) => apply(&node, &now, &next).await.map(|()| now = next),
             Err(error) => Err(error),
         };
-        match changed {
-            Ok(next) => now = next,
+        match applied {
+            Ok(()) if needs_restart(&started, &now) => {
+                tracing::warn!("the settings were read again; some changes need a restart")
+            }
+            Ok(()) => tracing::info!("the settings were read again"),
             Err(error) => tracing::error!("no setting was changed: {}", error.detail()),
         }
     }
 }
 
-async fn apply(
-    node: &Node,
-    now: &(ServerSettings, MoreSettings),
-    next: &ServerSettings,
-    more: &MoreSettings,
-) -> Result<()> {
-    let (mut change, scope) = (difference(&now.0, next), more.scope);
-    if scope != now.1.scope {
-        change.eviction = Some(next.engine.eviction);
+async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
+    let (mut change, scope) = (difference(&now.server, &next.server), next.scope);
+    if scope != now.scope {
+        change.eviction = Some(next.server.engine.eviction);
     }
     node.live().check_change(&change)?;
-    if let Some(tier) = &more.tier
+    if let Some(tier) = &next.tier
         && node.engine().tier().is_some()
     {
         // The next startup reads this limit even if it is refused now.
         node.engine().set_startup_resident(tier.max_resident);
-        if more.tier != now.1.tier {
+        if next.tier != now.tier {
             node.live().set_max_resident(tier.max_resident, "SIGHUP")?;
         }
     }
@@ -76,11 +52,8 @@ async fn apply(
     let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
     node.live().change_here(change, scope, "SIGHUP").await?;
     node.live().change_flags(flags);
+    node.engine().set_checkpoint_interval(next.checkpoint_interval);
     Ok(())
-}
-
-fn tier_dir(more: &MoreSettings) -> Option<&Path> {
-    more.tier.as_ref().map(|tier| &*tier.dir)
 }
 
 fn difference(now: &ServerSettings, next: &ServerSettings) -> Change {
@@ -98,15 +71,22 @@ fn difference(now: &ServerSettings, next: &ServerSettings) -> Change {
     }
 }
 
-/// Whether a setting has changed that needs a restart.
-fn needs_restart(now: &ServerSettings, next: &ServerSettings) -> bool {
+/// Whether a setting has changed that [`apply`] does not apply.
+fn needs_restart(started: &Config, next: &Config) -> bool {
     let mut rest = next.clone();
-    rest.engine.eviction = now.engine.eviction;
-    rest.engine.fsync_interval = now.engine.fsync_interval;
-    if next.engine.max_bytes.is_some() {
-        (rest.engine.max_bytes, rest.memory_percent) = (now.engine.max_bytes, now.memory_percent);
+    let (server, before) = (&mut rest.server, &started.server);
+    (server.engine.eviction, rest.scope) = (before.engine.eviction, started.scope);
+    server.engine.fsync_interval = before.engine.fsync_interval;
+    if server.engine.max_bytes.is_some() {
+        (server.engine.max_bytes, server.memory_percent) = (before.engine.max_bytes, before.memory_percent);
     }
-    rest.access.rate_limit = now.access.rate_limit;
-    rest.log.level.clone_from(&now.log.level);
-    rest != *now
+    server.access.rate_limit = before.access.rate_limit;
+    server.log.level.clone_from(&before.log.level);
+    rest.checkpoint_interval = started.checkpoint_interval;
+    if let (Some(tier), Some(before)) = (&mut rest.tier, &started.tier)
+        && tier.dir == before.dir
+    {
+        tier.clone_from(before);
+    }
+    rest != *started
 }

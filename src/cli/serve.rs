@@ -34,10 +34,10 @@ use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::sockets::{Sockets, Transient};
-use super::{exit::Failed, files, notify, peers, reload, replica_set, settings::MoreSettings};
+use super::{exit::Failed, files, notify, peers, reload, replica_set};
 use crate::{
     cluster,
-    config::{ServerSettings, TlsFiles, threads_on},
+    config::{TlsFiles, threads_on},
     http,
     memory::{pressure, reclaim},
     net::{
@@ -60,7 +60,8 @@ use crate::{
         healing::open_checked,
     },
     replication::{link, messages},
-    resp,
+    resp::{self, RedisConf},
+    settings::Config,
 };
 
 /// Time between two progress reports of a recovery, and before the first.
@@ -78,25 +79,22 @@ const JOBS_DEADLINE: Duration = Duration::from_secs(1);
 /// How long the last sync of the log waits for the eviction order to be saved.
 const ACCESS_STATE_DEADLINE: Duration = Duration::from_secs(2);
 
-pub(super) fn run(
-    mut settings: ServerSettings,
-    more: MoreSettings,
-    reread: reload::Reread,
-) -> Result<(), Failed> {
-    if more.tier.is_some() {
+pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Reread) -> Result<(), Failed> {
+    if config.tier.is_some() {
         allocator::share_heap();
     }
-    let read = settings.clone();
-    files::fit(&mut settings);
+    let read = config.clone();
+    files::fit(&mut config.server);
+    let settings = &config.server;
     let mut transient = Transient::default();
-    let sockets = Sockets::open(&settings, &more, &mut transient)?;
+    let sockets = Sockets::open(&config, &mut transient)?;
     let (listener, resp_listener) =
         sockets.named().map_err(|e| Error::new(Code::CannotListen, format!("cannot listen: {e}")))?;
-    more.redis_server.iter().flat_map(|mode| &mode.pidfile).for_each(|path| transient.write_pid(path));
+    config.redis_server.iter().flat_map(|mode| &mode.pidfile).for_each(|path| transient.write_pid(path));
     peers::refuse_itself(&settings.peers, &listener)?;
-    let key = peers::keys(&settings.peers, more.second_peer_key_file.as_deref())?;
+    let key = peers::keys(&settings.peers, config.second_peer_key_file.as_deref())?;
     let operator_key = settings.access.operator_key()?;
-    let users = more.resp.users.read()?;
+    let users = config.users.read()?;
     let has_peers = !settings.peers.members.is_empty() || settings.peers.join.is_some();
     if has_peers && key.is_none() && users.users.get(DEFAULT_USER).is_some_and(|user| !user.is_open()) {
         return Err(Error::invalid(NEEDS_PEER_KEY).into());
@@ -120,11 +118,12 @@ pub(super) fn run(
         crate::tool::backup::check_restored(&settings.engine.data_dir)?;
     }
     let loading = Arc::<http::Loading>::default();
-    more.zone.iter().for_each(|zone| loading.greeting.set_zone(zone));
-    let recovering = answer_while_recovering(&sockets, (&settings, &more), (&loading, &key), tls.as_ref())?;
+    config.zone.iter().for_each(|zone| loading.greeting.set_zone(zone));
+    let recovering =
+        answer_while_recovering(&sockets, (&config, &redis_conf), (&loading, &key), tls.as_ref())?;
     let names = peers::names(&settings.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
     let startup = copies::Startup {
-        settings: &settings,
+        settings,
         http: &listener,
         resp: resp_listener.as_ref(),
         key: key.as_ref(),
@@ -132,12 +131,12 @@ pub(super) fn run(
     };
     let (node, seat) = startup
         .open(|opening| {
-            let open = || open((&settings, &more), &listener, key.clone(), &names, &loading, opening.clone());
+            let open = || open(&config, &listener, key.clone(), &names, &loading, opening.clone());
             open().or_else(|error| match opening {
                 // It may be a copy, which must not call its original's set.
                 Some(_) => Err(error),
                 None => {
-                    replica_set::heal((&settings, more.heal_interval), error, key.clone(), &names, &loading)
+                    replica_set::heal((settings, config.heal_interval), error, key.clone(), &names, &loading)
                         .and_then(|()| open())
                 }
             })
@@ -151,13 +150,13 @@ pub(super) fn run(
     if can_be_replaced
         && node.uptime() > LONG_START
         && let Some(successor) =
-            peers::find_successor(&settings, &listener, &node.storage().vfs(), key.as_ref())?
+            peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref())?
     {
         node.hand_over(successor)?;
     }
     node.protect(operator_key.as_deref(), settings.access.insecure_no_auth);
     node.set_rate_limit(settings.access.rate_limit);
-    node.access().set_protected_mode(more.is_protected);
+    node.access().set_protected_mode(config.is_protected);
     if operator_key.is_some() && node.role() == Role::Primary {
         node.mark_protected()?;
     }
@@ -166,24 +165,24 @@ pub(super) fn run(
     if let Some(tls) = tls.clone() {
         node.monitor().on_certificate_expiry(move || tls.expiry());
     }
-    node.engine().set_checkpoint_interval(more.checkpoint_interval);
+    node.engine().set_checkpoint_interval(config.checkpoint_interval);
     let node = Arc::new(node);
     let seat =
         seat.map(|seat| recovery::settle(&node, seat, key.as_ref(), &loading, &runtime)).transpose()?;
     runtime.spawn(pressure::watch(node.clone()).boxed());
     reclaim::start(&node).map_err(no_threads)?;
-    node.traffic().unread.set_max(more.resp.unread_max);
+    node.traffic().unread.set_max(config.unread_max);
     runtime.spawn(sample_traffic(node.clone()).boxed());
-    runtime.spawn(reload::on_hangup(hangups, node.clone(), (read, more.clone()), reread).boxed());
+    runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread).boxed());
     node.set_names(names);
-    more.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
-    format::begin(&node, seat.as_ref(), (more.new_format, settings.peers.join.is_some()), key.as_ref())?;
-    if let Some(mode) = &more.redis_server {
-        redis_files::load(&node, &mode.files, &more, &runtime)?;
+    config.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
+    format::begin(&node, seat.as_ref(), (config.new_format, settings.peers.join.is_some()), key.as_ref())?;
+    if let Some(mode) = &config.redis_server {
+        redis_files::load(&node, &mode.files, (&config, &redis_conf), &runtime)?;
     }
-    more.resp.notifications.iter().for_each(|letters| node.live().start_notifications(letters));
+    config.notifications.iter().for_each(|letters| node.live().start_notifications(letters));
     node.live().resume_inherited();
-    if more.has_eviction {
+    if config.has_eviction {
         node.live().note_eviction_flag();
     }
     settings.peers.node_id.iter().for_each(|name| node.log().set_name(name));
@@ -196,24 +195,20 @@ pub(super) fn run(
         messages::start(node.clone(), key.clone()).map_err(no_threads)?;
     }
     let options = Options {
-        timing: more.timing,
+        timing: config.timing,
         peers: settings.peers.members.clone(),
-        redeliver: more.resp.redeliver.clone(),
+        redeliver: config.redeliver.clone(),
         sentinel: sockets
             .sentinel
             .as_ref()
             .and_then(|listener| listener.local_addr().ok())
             .map(|at| at.port()),
     };
-    if more.reads_locally {
+    if config.reads_locally {
         node.replication().read_index.switch_off();
     }
-    if more.allows_one && seat.is_some() {
+    if config.allows_one && seat.is_some() {
         node.replication().leader_lease().allow_one();
-    }
-    if seat.is_some() && !more.has_http_threads {
-        // On two cores a second thread would compete with Raft, and halve the commit groups.
-        settings.http.threads = threads_on(settings.http.threads);
     }
     let member =
         seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
@@ -221,7 +216,7 @@ pub(super) fn run(
     node.load_access_state();
     let keeping = runtime.spawn(node.clone().keep_access_state().boxed());
     runtime.spawn(node.config().clone().watch_clock().boxed());
-    runtime.spawn(node.monitor().clone().run_watchdog(more.resp.script_time).boxed());
+    runtime.spawn(node.monitor().clone().run_watchdog(config.script_time).boxed());
     if member.is_none() {
         runtime.spawn(node.monitor().clone().watch_disk().boxed());
     }
@@ -238,7 +233,7 @@ pub(super) fn run(
         )
     });
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
-    others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(more.autoscale.clone()));
+    others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(config.autoscale.clone()));
     node.access().configure_users(users, key.is_some())?;
     if member.is_none() && node.access().stores_users() {
         // Otherwise a crash right after the startup could undo what clients have seen.
@@ -250,13 +245,18 @@ pub(super) fn run(
     runtime.spawn(node.access().clone().confirm_logins().boxed());
     runtime.spawn(node.access().hold_until_first_contact().boxed());
     drop(stop(recovering));
-    let (fsync, dump_file) = (settings.engine.fsync, more.resp.dump_file.clone());
+    let (fsync, dump_file) = (settings.engine.fsync, redis_conf.dump_file.clone());
+    if member.is_some() && !config.has_http_threads {
+        // On two cores a second thread would compete with Raft, and halve the commit groups.
+        config.server.http.threads = threads_on(config.server.http.threads);
+    }
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
     // These clones would keep the ports open during the stop.
     drop((listener, resp_listener));
     let (jobs, restarts) = runtime.block_on(
-        serve(sockets, &node, (settings, more), (key, others, member.as_ref()), tls, signals).boxed_local(),
+        serve(sockets, &node, (config, redis_conf), (key, others, member.as_ref()), tls, signals)
+            .boxed_local(),
     )?;
     let saved =
         dump_file.filter(|_| !restarts).map_or(Ok(()), |file| runtime.block_on(file.save_at_stop(&node)));
@@ -300,7 +300,7 @@ fn restart(node: &Node) -> io::Error {
 /// in the queues of the listeners, which the server uses afterwards.
 fn answer_while_recovering(
     sockets: &Sockets,
-    (settings, more): (&ServerSettings, &MoreSettings),
+    (config, redis_conf): (&Config, &RedisConf),
     (loading, key): (&Arc<http::Loading>, &Option<PeerKey>),
     tls: Option<&Arc<Tls>>,
 ) -> Result<Vec<Port>> {
@@ -309,17 +309,17 @@ fn answer_while_recovering(
         if let Some(http) = &sockets.http {
             ports.push(http::serve_recovering_on(
                 http.try_clone()?,
-                settings.http.clone(),
+                config.server.http.clone(),
                 loading.clone(),
                 key.clone(),
                 tls.cloned(),
             )?);
         }
-        if let (Some(redis), Some(settings)) = (&sockets.redis, &settings.resp) {
-            let delay = if more.redis_server.is_some() { LOADING_AFTER } else { Duration::ZERO };
+        if let (Some(redis), Some(settings)) = (&sockets.redis, &config.server.resp) {
+            let delay = if config.redis_server.is_some() { LOADING_AFTER } else { Duration::ZERO };
             ports.push(resp::serve_loading_on(
                 Listeners { delay, ..redis.try_clone()? },
-                (settings.clone(), more.resp.renames.clone()),
+                (settings.clone(), redis_conf.renames.clone()),
                 tls.cloned(),
             )?);
         }
@@ -357,36 +357,43 @@ fn stop(ports: Vec<Port>) -> Vec<Jobs> {
 async fn serve(
     Sockets { http, redis, redis_line, sentinel }: Sockets,
     node: &Arc<Node>,
-    (settings, more): (ServerSettings, MoreSettings),
+    (config, redis_conf): (Config, RedisConf),
     (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
     tls: Option<Arc<Tls>>,
     mut signals: Signals,
 ) -> Result<(Vec<Jobs>, bool)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot start serving: {e}"));
+    let settings = &config.server;
     let address = http.as_ref().map(Listeners::local_addr).transpose().map_err(failed)?;
     let requests = Arc::new(Budget::new(settings.request_bytes_max));
     let mut stop_requests = node.stop_requests.subscribe();
 
     let redis_threads = settings.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
     let mut ports = Vec::new();
-    if let (Some(listener), Some(settings)) = (redis, settings.resp.clone()) {
+    if let Some(listener) = redis {
         ports.push(resp::serve_with(
             listener,
             node.clone(),
             requests.clone(),
-            (settings, more.resp),
+            (config.clone(), redis_conf),
             tls.clone(),
         )?);
     }
-    if let (Some(listener), Some(settings)) = (sentinel, settings.resp.clone()) {
-        ports.push(resp::serve_sentinel(listener, node.clone(), requests.clone(), settings, tls.clone())?);
+    if let Some(listener) = sentinel {
+        ports.push(resp::serve_sentinel(
+            listener,
+            node.clone(),
+            requests.clone(),
+            config.clone(),
+            tls.clone(),
+        )?);
     }
     if let Some(listener) = http {
         ports.push(http::serve_with(
             listener,
             node.clone(),
             requests,
-            (settings.http.clone(), more.idle_timeout),
+            (settings.http.clone(), config.idle_timeout),
             key,
             tls,
             others,
@@ -400,7 +407,7 @@ async fn serve(
         (redis_threads, address.map(|_| settings.http.threads)),
         settings.memory_percent,
     );
-    if more.redis_server.is_some() {
+    if config.redis_server.is_some() {
         block += "* Ready to accept connections tcp\n";
     }
     // A closed stdout must not stop the server.
@@ -460,13 +467,14 @@ pub(super) fn load_tls(files: &TlsFiles) -> Result<Arc<Tls>> {
 /// Opens the data, in the role `opening` if one is given. Also returns what starts this node as a member of its replica
 /// set, if it is in one.
 fn open(
-    (settings, more): (&ServerSettings, &MoreSettings),
+    config: &Config,
     listener: &TcpListener,
     key: Option<PeerKey>,
     names: &Names,
     loading: &http::Loading,
     opening: Option<Opening>,
 ) -> Result<(Node, Option<Start>)> {
+    let settings = &config.server;
     let components = Components::os().map_err(Error::from_engine)?;
     let (opening, seat) = match opening {
         Some(opening) => (opening, None),
@@ -490,12 +498,12 @@ fn open(
         }
         loading.set(shown);
     };
-    let must_fit = !more.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
-    let options = OpenOptions::default().tier(more.tier.clone()).copy_must_fit(must_fit);
+    let must_fit = !config.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
+    let options = OpenOptions::default().tier(config.tier.clone()).copy_must_fit(must_fit);
     let open = || {
         Node::open_with_options(
             settings.engine.clone(),
-            (more.scope, options),
+            (config.scope, options),
             components,
             opening,
             &progress,

@@ -1,6 +1,6 @@
 //! Where settings come from: flags, then the environment, then a file, then defaults.
 //!
-//! There is one list of settings, the flags of `serve`. `--max-memory 4GiB` is the same as
+//! There is one list of settings, the table in `settings`. `--max-memory 4GiB` is the same as
 //! `EMBERKEEP_MAX_MEMORY=4GiB` in the environment and `max-memory = "4GiB"` in the file. Settings of the environment
 //! and the file are added to the command line as flags, so the same code checks every value. An error names the place
 //! where the value was given. It never quotes a line of the file, which may have a password under any name.
@@ -43,7 +43,7 @@ const OF_REDIS: [&str; 9] = [
 pub(super) struct Given {
     /// The name of its flag, without dashes.
     pub(super) name: String,
-    /// As it was written.
+    /// The value as it was written.
     pub(super) value: String,
     pub(super) from: Source,
     /// The file names it more than once. The last one counts.
@@ -51,7 +51,7 @@ pub(super) struct Given {
 }
 
 impl Given {
-    /// Without a password.
+    /// Returns the value, or a placeholder for a password.
     pub(super) fn shown_value(&self) -> &str {
         if self.name == SECRET { secrets::REDACTED } else { &self.value }
     }
@@ -61,7 +61,7 @@ impl Given {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Flag,
-    /// In this variable.
+    /// The name of the environment variable.
     Environment(String),
     File(FileSpan),
 }

@@ -5,11 +5,12 @@ use std::{net::IpAddr, str::FromStr};
 use clap::Args;
 use emberkeep_client::Address;
 
-use super::{flag_values::parse_port, secrets::without_logins};
+use super::secrets::without_logins;
 use crate::{
     config::ServerSettings,
     name,
     node::error::{Error, Result},
+    settings::parse_port,
     tool::{import::address::Address as RedisAddress, node},
 };
 

@@ -1,4 +1,4 @@
-//! The settings of the server, as data. Flags, the environment and a settings file fill them (`cli`).
+//! The public settings of the server, as data. These structs cannot grow, so a new setting is a row of the table in `settings`.
 //!
 //! They are validated once, before anything is opened, and an error names the valid values. Components (disk, clock) are
 //! not settings.
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_address_needs_a_deliberate_word() {
+    fn a_public_address_without_a_key_needs_insecure_no_auth() {
         let open = ServerSettings { listen: ([0, 0, 0, 0], 8080).into(), ..ServerSettings::default() };
         let error = open.validate().unwrap_err();
         assert!(error.detail().contains("--insecure-no-auth"), "{error}");

@@ -16,7 +16,7 @@ use super::{
         table::{TABLE, find},
     },
     fail::{Done, Fail},
-    options::Options,
+    redis_conf::RedisConf,
     session::Session,
     shared::Shared,
     wire::{
@@ -25,13 +25,14 @@ use super::{
     },
 };
 use crate::{
-    config::RespSettings,
+    config::ServerSettings,
     net::budget::Budget,
     node::{
         AckBarrier, Cursor, DATABASES, Key, Node,
         error::{Error, Result},
         users::hex_hash,
     },
+    settings::Config,
 };
 
 /// Begins the name of a stand-in. A digest of the key follows, and then a description.
@@ -45,19 +46,16 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    pub fn new(node: Arc<Node>, options: Options) -> Loader {
+    pub fn new(node: Arc<Node>, config: &Config, options: RedisConf) -> Loader {
         let (nowhere, counters) = (
             SocketAddr::from(([0; 4], 0)),
             node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect()),
         );
-        // Runs as a sentinel, so that the node's messages and changes go to the real port.
-        let shared = Shared::new(
-            node,
-            Arc::new(Budget::new(0)),
-            (RespSettings::default(), options),
-            (nowhere, true),
-            counters,
-        );
+        // The settings of the port, such as --redis-cluster, do not apply to a load.
+        let config = Config { server: ServerSettings::default(), ..config.clone() };
+        // As a sentinel, which leaves the messages and the changes of the node to the real port.
+        let shared =
+            Shared::new(node, Arc::new(Budget::new(0)), (config, options), (nowhere, true), counters);
         let mut session = Session::new(Arc::new(Client::new(0, nowhere, nowhere, Duration::ZERO)));
         // Redis has checked the calls of a script already.
         session.permissions = Arc::new(Permissions { is_unlimited: true, ..Permissions::default() });

@@ -34,9 +34,9 @@ pub mod glob {
 mod loader;
 mod lua;
 pub(crate) mod manual;
-mod options;
 mod pause;
 mod redelivery;
+mod redis_conf;
 mod renames;
 mod scripts;
 mod sentinel_port;
@@ -47,16 +47,12 @@ mod wire;
 
 pub(crate) use self::{
     acl::user_rules::define_user,
-    command::{
-        admin::{config::LOG_LEVELS, numbers::Number},
-        renaming::rename_command,
-    },
+    command::{admin::numbers::Number, renaming::rename_command},
     conn::{serve_loading_on, serve_sentinel, serve_with},
     dump::ReadBy,
     dump_file::DumpFile,
-    events::notifications::are_letters,
     loader::Loader,
-    options::{Options, UserSettings},
+    redis_conf::RedisConf,
     renames::Renames,
 };
 pub use self::{

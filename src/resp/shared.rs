@@ -19,9 +19,9 @@ use super::{
         sentinel::Followers, tracking::Tracking,
     },
     fail::Fail,
-    options::Options,
     pause::Pause,
     redelivery::Redelivery,
+    redis_conf::RedisConf,
     scripts::Scripts,
     wire::reply::Reply,
 };
@@ -32,6 +32,7 @@ use crate::{
         Fsync, Node, glob,
         traffic::{Counters, SlowLog},
     },
+    settings::Config,
     sync::{Mutex, MutexGuard},
 };
 
@@ -43,8 +44,10 @@ pub struct Shared {
     pub node: Arc<Node>,
     /// The memory that large requests may take.
     pub requests: Arc<Budget>,
+    pub config: Config,
+    /// A copy of `config.server.resp`, which is optional there.
     pub settings: RespSettings,
-    pub options: Options,
+    pub options: RedisConf,
     pub scripts: Scripts,
     /// The start of the node in seconds since 1970. It is computed once, because scripts wait for any change of `LASTSAVE`.
     pub started_at: u64,
@@ -84,14 +87,14 @@ impl Shared {
     pub fn new(
         node: Arc<Node>,
         requests: Arc<Budget>,
-        (settings, options): (RespSettings, Options),
+        (config, options): (Config, RedisConf),
         (address, is_sentinel): (SocketAddr, bool),
         counters: Arc<Counters>,
     ) -> Shared {
         let hub = Arc::new(Hub::new(node.is_member()));
         if !is_sentinel {
             node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
-            let patterns = options.consumer_keys.clone();
+            let patterns = config.consumer_keys.clone();
             node.set_consumer_keys(Arc::new(move |key| {
                 patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
             }));
@@ -102,12 +105,13 @@ impl Shared {
                 Tracking::new(hub.clone()),
             ),
             started_at: (node.now().0 / 1000).saturating_sub(node.uptime().as_secs()),
-            redelivery: Arc::new(Redelivery::new(&options.redeliver)),
-            script_millis: AtomicU64::new(options.script_time.as_millis().try_into().unwrap_or(0)),
+            redelivery: Arc::new(Redelivery::new(&config.redeliver)),
+            script_millis: AtomicU64::new(config.script_time.as_millis().try_into().unwrap_or(0)),
 
             node,
             requests,
-            settings,
+            settings: config.server.resp.clone().unwrap_or_default(),
+            config,
             options,
             scripts: Scripts::default(),
             pause: Pause::default(),

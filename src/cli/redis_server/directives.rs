@@ -23,7 +23,7 @@ const PATH_LEN_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct Directive {
-    /// In lower case.
+    /// The name, in lower case.
     pub name: String,
     pub words: Vec<Vec<u8>>,
     pub place: Place,
@@ -52,7 +52,7 @@ impl Display for Place {
 }
 
 impl Directive {
-    /// Shows the name, so it must be a known one.
+    /// Returns an error that shows the name, so the name must be a known one.
     pub fn refuse(&self, why: impl Display) -> Error {
         self.place.refuse(format_args!("{}: {why}", self.name))
     }
@@ -79,7 +79,7 @@ impl Directive {
         self.text()?.parse().map_err(|_| self.refuse("its value is no number, or is out of range"))
     }
 
-    /// Which of these words its value is.
+    /// Returns the word among `choices` that the value equals.
     pub fn choice<'c>(&self, choices: &[&'c str]) -> Result<&'c str> {
         let text = self.text()?;
         choices
@@ -89,14 +89,14 @@ impl Directive {
             .ok_or_else(|| self.refuse(format!("its value is one of {}", choices.join(", "))))
     }
 
-    /// Its value as a path, which may be relative to `dir`.
+    /// Returns the value as a path, which may be relative to `dir`.
     pub fn path(&self, dir: &Path) -> Result<PathBuf> {
         Some(dir.join(self.text()?))
             .filter(|path| path.as_os_str().len() <= PATH_LEN_MAX)
             .ok_or_else(|| self.refuse(format_args!("the path is too long, max={PATH_LEN_MAX}")))
     }
 
-    /// Its value, if it is one of the numbers of `CONFIG SET`.
+    /// Returns the value, if the directive is one of the numbers of `CONFIG SET`.
     pub fn config_number(&self) -> Result<Option<i64>> {
         Number::named(self.name.as_bytes())
             .map(|number| number.parse(self.word()?).map_err(|why| self.refuse(why)))
@@ -113,7 +113,7 @@ impl Directive {
         Ok(numbers.into_iter().step_by(2).max())
     }
 
-    /// An estimate of its memory, with the overhead of each allocation.
+    /// Estimates the memory of the directive, with the overhead of each allocation.
     fn charge(&self) -> usize {
         let file_len = if let Place::Line(file, _) = &self.place { file.as_os_str().len() } else { 0 };
         256 + file_len + 2 * self.name.len() + self.words.iter().map(|word| 56 + word.len()).sum::<usize>()
@@ -169,7 +169,7 @@ impl Directives {
         Ok(())
     }
 
-    /// It counts as used.
+    /// Returns the last directive of this name, and marks the name as used.
     pub fn last(&self, name: &str) -> Option<&Directive> {
         self.used.borrow_mut().insert(name.to_owned());
         self.last.get(name).map(|(_, directive)| directive)
@@ -195,7 +195,7 @@ impl Directives {
         self.last(name).map(Directive::number).transpose()
     }
 
-    /// `None` also for an empty value.
+    /// Returns the value of the last directive of this name, unless the value is empty.
     pub fn text(&self, name: &str) -> Result<Option<&str>> {
         Ok(self.last(name).map(Directive::text).transpose()?.filter(|text| !text.is_empty()))
     }

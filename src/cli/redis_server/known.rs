@@ -3,7 +3,7 @@
 use super::directives::{Directive, Directives};
 use crate::node::{error::Result, glob};
 
-/// They tune what this server lacks or decides itself.  None of them affects access or durability.
+/// These directives tune what this server lacks or decides itself. None of them affects access or durability.
 const WITHOUT_EFFECT: &str = "\
     active-defrag-* active-expire-effort activedefrag activerehashing always-show-logo \
     aof-disable-auto-gc aof-rewrite-* aof-timestamp-enabled aof-use-rdb-preamble array-* auto-aof-rewrite-* *cpulist bind-source-addr \
@@ -87,6 +87,22 @@ pub(super) fn check(directive: &Directive, all: &Directives, has_tls: bool) -> R
                 .chain([WITHOUT_EFFECT, "include rename-command user"]);
             let names = lists.flat_map(|names| names.split(' ')).filter(|name| !name.contains('*'));
             Err(directive.unknown(names.map(str::to_owned).chain(all.used_names())))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::ROWS;
+
+    #[test]
+    fn the_directive_of_a_setting_is_listed_nowhere_else() {
+        let lists = REFUSED.iter().map(|(names, ..)| *names).chain([WITHOUT_EFFECT]);
+        let mut listed = Vec::from_iter(lists.flat_map(|names| names.split(' ')));
+        for (name, _) in ROWS.iter().filter_map(|row| row.directive) {
+            assert!(!listed.contains(&name), "{name}");
+            listed.push(name);
         }
     }
 }

@@ -87,7 +87,7 @@ fn start(arguments: &[OsString], settings_of: SettingsOf) -> Result<(), Failed> 
     let input =
         input.map_err(|e| Failed::usage(Error::invalid(format!("cannot read the standard input: {e}"))))?;
     let (input, copy) = input.unwrap_or_default();
-    let Translated { settings, more, without_effect, warnings, logfile, detaches } =
+    let Translated { config, redis_conf, without_effect, warnings, logfile, detaches } =
         reader::read(arguments, without_bom(&input))
             .and_then(|directives| translate::translate(&directives, settings_of))
             .map_err(Failed::usage)?;
@@ -100,14 +100,14 @@ fn start(arguments: &[OsString], settings_of: SettingsOf) -> Result<(), Failed> 
         };
         return Ok(start_again(arguments, copy, logfile.as_deref(), detaches).map_err(failed)?);
     }
-    observe::init_log(&settings.log).map_err(Failed::usage)?;
+    observe::init_log(&config.server.log).map_err(Failed::usage)?;
     if !without_effect.is_empty() {
         tracing::warn!("these directives have no effect here: {}", Vec::from_iter(without_effect).join(" "));
     }
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     serve::run(
-        settings,
-        more,
+        config,
+        redis_conf,
         Box::new(|| {
             Err(Error::invalid("like redis-server, this server reads its configuration only at startup"))
         }),

@@ -9,7 +9,6 @@ use std::{
     sync::Arc,
 };
 
-use clap::Arg;
 use emberkeep_storage::{holds_data, vfs::os::OsVfs};
 
 use super::{
@@ -17,35 +16,31 @@ use super::{
     known,
 };
 use crate::{
-    cli::{
-        settings::{Bind, MoreSettings, RedisFiles, RedisServer},
-        sources,
-    },
-    config::{ServerSettings, units::parse_redis_bytes},
+    cli::sources,
+    config::units::parse_redis_bytes,
     name::PRODUCT,
     node::{
         DATABASES,
         error::{Error, Result},
         users::hex_hash,
     },
-    resp::{DumpFile, LOG_LEVELS, Number, Options, ReadBy, UserSettings, define_user},
+    resp::{DumpFile, Number, ReadBy, RedisConf, define_user},
+    settings::{Bind, Config, ROWS, RedisFiles, RedisServer, UserSettings, redis::UNPUBLISHED},
 };
 
 /// The prefix of the directives that are flags of `serve`.
 const OWN: &str = "emberkeep-";
 /// The only directive with that prefix that is no flag.
 const SAVE_RDB: &str = "emberkeep-save-rdb";
-/// The letters of `notify-keyspace-events` in Redis 8 whose events this server never publishes.
-const UNPUBLISHED: &str = "ocaSTIV";
 
 /// The settings for a command line of `serve`, with those of the environment.
-pub(in crate::cli) type SettingsOf = fn(Vec<OsString>) -> Result<(ServerSettings, MoreSettings)>;
+pub(in crate::cli) type SettingsOf = fn(Vec<OsString>) -> Result<Config>;
 
 pub(in crate::cli) struct Translated {
-    pub settings: ServerSettings,
-    pub more: MoreSettings,
+    pub config: Config,
+    pub redis_conf: RedisConf,
     pub without_effect: BTreeSet<String>,
-    /// About directives that have only a part of their effect.
+    /// The warnings about directives that have only a part of their effect.
     pub warnings: Vec<String>,
     pub logfile: Option<PathBuf>,
     pub detaches: bool,
@@ -71,27 +66,28 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     }
     flags.durability()?;
     flags.others()?;
-    let (mut settings, mut more) = settings_of(
+    let mut config = settings_of(
         [PRODUCT.to_owned()].into_iter().chain(flags.arguments.into_values()).map(OsString::from).collect(),
     )?;
-    let peers = &settings.peers;
+    let peers = &config.server.peers;
     if http_port.is_none()
         && (!peers.members.is_empty() || peers.join.is_some() || peers.replica_of.is_some())
     {
         return Err(Error::invalid("nodes talk to each other over HTTP: add http-port"));
     }
-    if let (Some(resp), Some(max)) = (&mut settings.resp, directives.number::<NonZeroU32>("maxclients")?) {
+    if let (Some(resp), Some(max)) = (&mut config.server.resp, directives.number::<NonZeroU32>("maxclients")?)
+    {
         resp.connections_max = max.get() as usize;
     }
+    let mut redis_conf = RedisConf { renames: directives.renames.clone(), ..RedisConf::default() };
     for directive in directives.each(|name| Number::named(name.as_bytes()).is_some()) {
-        more.resp.numbers.extend(directive.config_number()?.map(|value| (directive.name.clone(), value)));
+        redis_conf.numbers.extend(directive.config_number()?.map(|value| (directive.name.clone(), value)));
     }
-    add_users(directives, &mut more.resp.users)?;
-    (more.binds, more.is_protected) = (binds(directives)?, directives.is_yes("protected-mode", true)?);
-    more.has_eviction = directives.last("maxmemory-policy").is_some();
-    more.resp.renames = directives.renames.clone();
-    let files = files(directives, &mut more.resp)?;
-    more.redis_server = Some(RedisServer {
+    add_users(directives, &mut config.users)?;
+    (config.binds, config.is_protected) = (binds(directives)?, directives.is_yes("protected-mode", true)?);
+    config.has_eviction = directives.last("maxmemory-policy").is_some();
+    let files = files(directives, &mut redis_conf)?;
+    config.redis_server = Some(RedisServer {
         has_http: http_port.is_some(),
         plain_port: tls_port.and(plain_port),
         pidfile: directives.path("pidfile")?,
@@ -114,8 +110,8 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
         known::check(directive, directives, tls_port.is_some()).map(|()| known::label(directive))
     });
     Ok(Translated {
-        settings,
-        more,
+        config,
+        redis_conf,
         without_effect: unused.collect::<Result<_>>()?,
         warnings,
         logfile,
@@ -151,7 +147,7 @@ fn warnings(directives: &Directives) -> Result<Vec<String>> {
 /// The command line of `serve`.
 struct Flags<'d> {
     directives: &'d Directives,
-    /// By the name of the flag.
+    /// The arguments, by the name of their flag.
     arguments: BTreeMap<String, String>,
 }
 
@@ -169,10 +165,6 @@ impl Flags<'_> {
             self.arguments.extend(argument.map(|argument| (flag.to_owned(), argument)));
         }
         Ok(())
-    }
-
-    fn copy(&mut self, name: &str, flag: &str) -> Result<()> {
-        self.map(name, flag, |directive| directive.text().map(str::to_owned))
     }
 
     fn path(&mut self, name: &str, flag: &str) -> Result<bool> {
@@ -226,31 +218,21 @@ impl Flags<'_> {
         self.put("max-memory", "none");
         self.put("eviction", "noeviction");
         self.put("log-format", "text");
-        self.map("maxmemory", "max-memory", |directive| match parse_redis_bytes(directive.text()?) {
-            Some(0) => Ok("none".to_owned()),
-            Some(bytes @ 65_536..) => Ok(format!("{bytes}B")),
-            _ => Err(directive.refuse("it takes 0, or a size from 64kb, such as 256mb")),
-        })?;
-        self.map("maxmemory-policy", "eviction", |directive| {
-            Ok(directive.text()?.to_ascii_lowercase().replace("-lrm", "-lru"))
-        })?;
-        self.map("loglevel", "log-level", |directive| {
-            let name = directive.choice(&LOG_LEVELS.map(|(name, _)| name))?;
-            Ok(LOG_LEVELS.iter().filter(|(known, _)| *known == name).map(|(_, level)| *level).collect())
-        })?;
+        for row in ROWS.iter() {
+            if let Some((name, convert)) = row.directive {
+                self.map(name, row.name, |directive| {
+                    convert(directive.text()?).map_err(|why| directive.refuse(why))
+                })?;
+            }
+        }
         self.path("unixsocket", "unixsocket")?;
-        self.copy("unixsocketperm", "unixsocketperm")?;
-        self.copy("io-threads", "resp-threads")?;
-        self.map("notify-keyspace-events", "notify-keyspace-events", |directive| {
-            Ok(directive.text()?.replace(|letter| UNPUBLISHED.contains(letter), ""))
-        })?;
-        self.copy("availability-zone", "zone")?;
-        let settings = sources::all();
-        let flags = || settings.iter().filter_map(Arg::get_long);
+        let flags = || ROWS.iter().map(|row| row.name);
         for directive in self.directives.each(|name| name.starts_with(OWN) && name != SAVE_RDB) {
             match &directive.name[OWN.len()..] {
                 "bind" | "port" | "resp-port" => return Err(directive.refuse("use bind, port and http-port")),
-                flag if flags().any(|known| known == flag) => self.copy(&directive.name, flag)?,
+                flag if flags().any(|known| known == flag) => {
+                    self.map(&directive.name, flag, |directive| directive.text().map(str::to_owned))?
+                }
                 _ if directive.words == [b""] => {}
                 _ => {
                     return Err(directive
@@ -278,8 +260,7 @@ fn without_value(why: &str, flag: &str, value: &str) -> String {
     if !is_quoted && !reason.contains(value) && words(reason).is_disjoint(&words(value)) {
         return format!("its value is invalid: {reason}");
     }
-    let settings = sources::all();
-    let help = settings.iter().find(|setting| setting.get_long() == Some(flag)).and_then(Arg::get_help);
+    let help = ROWS.iter().find(|row| row.name == flag).and_then(|row| row.arg.get_help());
     format!("its value is invalid for --{flag}: {}", help.cloned().unwrap_or_default())
 }
 
@@ -332,8 +313,8 @@ fn binds(directives: &Directives) -> Result<Vec<Bind>> {
     }
 }
 
-/// Also tells the Redis port about the files.
-fn files(directives: &Directives, options: &mut Options) -> Result<RedisFiles> {
+/// Returns where Redis has its files, and also adds them to `options`.
+fn files(directives: &Directives, options: &mut RedisConf) -> Result<RedisFiles> {
     let dir = &directives.dir;
     let absolute = path::absolute(Path::new(".").join(dir)).unwrap_or_else(|_| dir.clone());
     options.file_names = vec![("dir", absolute.components().as_path().display().to_string())];

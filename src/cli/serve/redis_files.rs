@@ -24,7 +24,6 @@ use crate::{
     cli::{
         aof::{self, End, Rules},
         notify,
-        settings::{MoreSettings, RedisFiles},
     },
     node::{
         Fsync, Node, Opening, Role,
@@ -32,7 +31,8 @@ use crate::{
         import_mode::ImportState,
         upgrade::FORMAT_ZONES,
     },
-    resp::Loader,
+    resp::{Loader, RedisConf},
+    settings::{Config, RedisFiles},
     tool::import::writes::{Dump, Sink, Write, encode},
 };
 
@@ -49,10 +49,10 @@ const STOP_SECONDS: i64 = 5;
 pub(super) fn load(
     node: &Arc<Node>,
     settings: &RedisFiles,
-    more: &MoreSettings,
+    (config, redis_conf): (&Config, &RedisConf),
     runtime: &Runtime,
 ) -> Result<()> {
-    let load = Load { node, settings, more, runtime };
+    let load = Load { node, settings, config, redis_conf, runtime };
     if node.storage().is_memory_only() {
         let files = settings.find()?;
         return if files.is_empty() { Ok(()) } else { load.run(&files) };
@@ -98,7 +98,8 @@ pub(super) fn load(
 struct Load<'a> {
     node: &'a Arc<Node>,
     settings: &'a RedisFiles,
-    more: &'a MoreSettings,
+    config: &'a Config,
+    redis_conf: &'a RedisConf,
     runtime: &'a Runtime,
 }
 
@@ -130,7 +131,7 @@ impl Load<'_> {
     /// Emberkeep never writes the append-only file, so a later dump of its own has writes which that lacks.
     fn refuse_outdated(&self, files: &[PathBuf], stamps: &[Stamp]) -> Result<()> {
         let dump = &self.settings.dump;
-        let is_ours = self.more.resp.dump_file.as_ref().is_some_and(|file| file.is_of_emberkeep());
+        let is_ours = self.redis_conf.dump_file.as_ref().is_some_and(|file| file.is_of_emberkeep());
         match (files.first(), Stamp::of(dump)) {
             (Some(aof), Ok(own)) if is_ours && stamps.iter().all(|stamp| stamp.modified < own.modified) => {
                 Err(Error::invalid(format!(
@@ -182,12 +183,12 @@ impl Load<'_> {
 
     fn is_last_save(&self, file: &Path) -> bool {
         file == self.settings.dump
-            && self.more.resp.dump_file.as_ref().is_some_and(|dump| dump.is_last_save(self.node))
+            && self.redis_conf.dump_file.as_ref().is_some_and(|dump| dump.is_last_save(self.node))
     }
 
     /// Replaces all data.
     fn run(&self, files: &[PathBuf]) -> Result<()> {
-        let Load { node, more, runtime, .. } = *self;
+        let Load { node, config, redis_conf, runtime, .. } = *self;
         if !self.is_alone() {
             return Err(Error::invalid(ONLY_ALONE));
         }
@@ -200,7 +201,7 @@ impl Load<'_> {
         }
         let engine = node.engine();
         // The startup that created the directory may have ended before it set a version. A later one is the operator's choice.
-        engine.upgrade_format_to(more.new_format.min(FORMAT_ZONES)).map_err(Error::from_engine)?;
+        engine.upgrade_format_to(config.new_format.min(FORMAT_ZONES)).map_err(Error::from_engine)?;
         self.note(LOADING)?;
         if replaces {
             tracing::info!(
@@ -216,7 +217,7 @@ impl Load<'_> {
         // If the clearing fails too, the next startup does it.
         self.fill(files, &mut target).inspect_err(|_| _ = target.store(&clear))?;
         files.iter().for_each(|file| tracing::info!("{} was loaded", file.display()));
-        more.resp.dump_file.iter().for_each(|file| file.adopt(node));
+        redis_conf.dump_file.iter().for_each(|file| file.adopt(node));
         // After a crash from here on, this lets the next startup repeat the load.
         Baseline::store(node, stamps.clone());
         // No cut-over belongs to it.
@@ -231,7 +232,7 @@ impl Load<'_> {
     fn begin(&self, node: &Arc<Node>) -> Result<Target<'_>> {
         self.runtime.block_on(node.import_mode().begin_import())?;
         let (loader, id) = (
-            Loader::new(node.clone(), self.more.resp.clone()),
+            Loader::new(node.clone(), self.config, self.redis_conf.clone()),
             node.import_mode().import().expect("it has begun").id,
         );
         Ok(Target { loader, runtime: self.runtime, id })
@@ -280,7 +281,7 @@ impl Load<'_> {
             }
             let rules = Rules {
                 has_dump: file.extension().is_some_and(|of| of == "rdb"),
-                renames: &self.more.resp.renames,
+                renames: &self.redis_conf.renames,
                 damage_len_max: if is_last { settings.damage_len_max } else { 0 },
             };
             match aof::store(&mut input, sink, rules)? {

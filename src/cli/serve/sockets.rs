@@ -9,11 +9,10 @@ use std::{
 };
 
 use crate::{
-    cli::settings::MoreSettings,
-    config::ServerSettings,
     name,
     net::listeners::{self, Listeners},
     node::error::{Code, Error, Result},
+    settings::Config,
 };
 
 pub(super) struct Sockets {
@@ -46,12 +45,9 @@ impl Transient {
 }
 
 impl Sockets {
-    pub fn open(
-        settings: &ServerSettings,
-        more: &MoreSettings,
-        transient: &mut Transient,
-    ) -> Result<Sockets> {
-        let (on, mode) = (|port, flag| listen(more, port, flag), more.redis_server.as_ref());
+    pub fn open(config: &Config, transient: &mut Transient) -> Result<Sockets> {
+        let settings = &config.server;
+        let (on, mode) = (|port, flag| listen(config, port, flag), config.redis_server.as_ref());
         let port = |port, flag| on(port, flag).map(|tcp| Listeners { tcp, ..Listeners::default() });
         let [http_flag, redis_flag] =
             if mode.is_some() { ["--http-port", "--port"] } else { ["--port", "--resp-port"] };
@@ -61,7 +57,7 @@ impl Sockets {
             .transpose()?;
         let (mut redis, mut places) = (Listeners::default(), Vec::new());
         let mut refusal = None;
-        if let Some(resp) = settings.resp.as_ref().filter(|_| more.has_resp_port) {
+        if let Some(resp) = settings.resp.as_ref().filter(|_| config.has_resp_port) {
             match on(resp.port, redis_flag) {
                 Err(_) if http.is_some() && resp.port != 0 && resp.port == settings.listen.port() => {
                     let why = format!(
@@ -95,14 +91,14 @@ impl Sockets {
                 .chain(&redis.plain)
                 .filter_map(|socket| Some(socket.local_addr().ok()?.to_string())),
         );
-        if let Some(path) = &more.resp.unix_socket {
+        if let Some(path) = &config.unix_socket {
             let failed = |e| {
                 Error::new(
                     Code::CannotListen,
                     format!("cannot listen on the Unix socket {}: {e}", path.display()),
                 )
             };
-            redis.unix = Some(listeners::listen_unix(path, more.unix_mode).map_err(failed)?);
+            redis.unix = Some(listeners::listen_unix(path, config.unix_mode).map_err(failed)?);
             transient.0.push(path.clone());
             places.push(path.display().to_string());
         }
@@ -115,7 +111,7 @@ impl Sockets {
                 .chain(refusal)
                 .reduce(|one, other| format!("{one}; {other}"))
                 .unwrap_or_else(|| "off".to_owned()),
-            sentinel: more.sentinel_port.map(|number| port(number, "--sentinel-port")).transpose()?,
+            sentinel: config.sentinel_port.map(|number| port(number, "--sentinel-port")).transpose()?,
         })
     }
 
@@ -131,11 +127,11 @@ impl Sockets {
 }
 
 /// Listens on one port of all addresses. `flag` is the flag for that port.
-fn listen(more: &MoreSettings, mut port: u16, flag: &str) -> Result<Vec<TcpListener>> {
-    let (binds, mut all) = (&more.binds, Vec::new());
+fn listen(config: &Config, mut port: u16, flag: &str) -> Result<Vec<TcpListener>> {
+    let (binds, mut all) = (&config.binds, Vec::new());
     for bind in binds {
         let address = SocketAddr::new(bind.address, port);
-        let why = match listeners::bind(address, binds.len() > 1 || more.redis_server.is_some())
+        let why = match listeners::bind(address, binds.len() > 1 || config.redis_server.is_some())
             .and_then(listeners::listen)
         {
             Ok(listener) => {

@@ -1,11 +1,16 @@
 //! How flags become settings.
 
-use crate::node::Eviction;
-use clap::Parser;
+use std::{fmt::Write as _, fs, time::Duration};
+
+use clap::{CommandFactory, Parser};
 
 use super::{
     super::args::{Args, Command},
     *,
+};
+use crate::{
+    config::ServerSettings,
+    node::{Codec, Eviction, Fsync, error::Error},
 };
 
 fn settings(argv: &[&str]) -> Result<ServerSettings> {
@@ -13,8 +18,8 @@ fn settings(argv: &[&str]) -> Result<ServerSettings> {
     let args = Args::try_parse_from(super::super::argv::normalised(argv))
         .map_err(|e| Error::invalid(e.to_string()))?;
     match args.command {
-        Some(Command::Serve(flags)) => flags.into_settings(),
-        None => args.serve.into_settings(),
+        Some(Command::Serve(flags)) => flags.config().map(|config| config.server),
+        None => args.serve.config().map(|config| config.server),
         Some(other) => panic!("no flags of `serve`: {other:?}"),
     }
 }
@@ -160,4 +165,47 @@ fn a_wrong_value_is_refused_and_says_what_is_right() {
         let error = settings(argv).unwrap_err();
         assert!(error.detail().contains(right), "{argv:?}: {error}");
     }
+}
+
+#[test]
+fn short_help_fits_a_screen_and_long_help_has_headings() {
+    let (short, long) =
+        (Args::command().render_help().to_string(), Args::command().render_long_help().to_string());
+    assert!(short.lines().count() <= 50 && short.contains("--help"), "{short}");
+    assert!(ROWS.iter().all(|row| long.contains(&format!("\n{}:\n", row.section.heading()))), "{long}");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "a file of the sources, and no data")]
+fn configuration_md_says_what_the_flags_say() {
+    const MARK: &str = "<!-- The rest is generated from the flags. -->\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+    let text = fs::read_to_string(path).unwrap();
+    let mut right = text.split_once(MARK).expect("the page has the mark").0.to_owned() + MARK;
+    let mut rows = Vec::from_iter(ROWS.iter());
+    rows.sort_by_key(|row| row.section);
+    for rows in rows.chunk_by(|one, next| one.section == next.section) {
+        let heading = rows[0].section.heading();
+        write!(right, "\n## {heading}\n\n| flag | default | meaning |\n| --- | --- | --- |\n").unwrap();
+        for row in rows {
+            let (name, arg) = (row.name, &row.arg);
+            let help = arg.get_help().unwrap().to_string();
+            let (about, default) = help.rsplit_once(" [default: ").unwrap_or((&help, ""));
+            let choices: Vec<_> =
+                arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
+            let value = match arg.get_value_names() {
+                _ if !arg.get_action().takes_values() => String::new(),
+                Some([value]) if choices.is_empty() => format!(" {value}"),
+                _ => format!(" {}", choices.join("\\|")),
+            };
+            writeln!(right, "| `--{name}{value}` | {} | {about} |", default.trim_end_matches(']')).unwrap();
+        }
+    }
+    if std::env::var_os("BLESS").is_some() {
+        return fs::write(path, &right).unwrap();
+    }
+    assert!(
+        text == right,
+        "docs/configuration.md is not what the flags say: BLESS=1 cargo test --lib configuration_md writes it"
+    );
 }

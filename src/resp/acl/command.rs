@@ -53,7 +53,7 @@ pub fn acl<'a>(
             (w, 3..) if is(w, "SETUSER") => set_user(shared, by, args).await.map(|()| reply.ok())?,
             (w, 3..) if is(w, "DELUSER") => reply.int(delete_users(&shared.node, by, args.from(2)).await?),
             (w, 2) if is(w, "LOAD") => {
-                let settings = Some(&shared.options.users).filter(|settings| settings.file.is_some());
+                let settings = Some(&shared.config.users).filter(|settings| settings.file.is_some());
                 let settings =
                     settings.ok_or(Fail::text("ERR This instance is not configured to use an ACL file."))?;
                 shared.node.access().load_users(by, settings.read()?).await?;
@@ -87,13 +87,13 @@ async fn set_user(shared: &Shared, by: &Pass, args: Args<'_>) -> Done {
             let user = user_rules::apply(
                 node.access().user_in(users, name).unwrap_or_default(),
                 args.from(3).iter(),
-                shared.options.users.has_channels,
+                shared.config.users.has_channels,
             );
             let user = user.map_err(|Refused(rule, why)| match why {
                 UNMATCHED => Fail::error(format_args!("{why} starting at '{rule}'.")),
                 _ => Fail::error(format_args!("Error in ACL SETUSER modifier '{rule}': {why}")),
             })?;
-            // `ACL LIST` could not show where such a selector ends. One that a file defined must not block a revocation.
+            // `ACL LIST` could not show where such a selector ends. One from a file must not block a revocation.
             let is_known = |rules| users.all.get(name).is_some_and(|old| old.selectors.contains(rules));
             if user.selectors.iter().skip(1).any(|rules| rules.contains(") ") && !is_known(rules)) {
                 return Err(Fail::error(

@@ -16,8 +16,8 @@ use crate::{
             subcommand::{find_subcommand, subcommands_of},
             table::find,
         },
-        options::UserSettings,
     },
+    settings::UserSettings,
 };
 
 const NAME_LEN_MAX: usize = 256;

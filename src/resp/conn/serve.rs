@@ -35,9 +35,10 @@ use crate::{
         command::{admin::numbers::Number, table::TABLE},
         events::{failover::publish_primaries, hub::Kind},
         manual,
-        options::Options,
+        redis_conf::RedisConf,
         shared::Shared,
     },
+    settings::Config,
 };
 
 /// The reply to a client that does not use TLS on a port that has it.
@@ -61,10 +62,10 @@ pub fn serve(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
-    serve_with(listener.into(), node, requests, (settings, Options::default()), tls)
+    serve_with(listener.into(), node, requests, (Config::with_resp(settings), RedisConf::default()), tls)
 }
 
-/// Serves the Redis protocol like [`serve`], with further settings.
+/// Serves the Redis protocol like [`serve`], with all settings of the server.
 ///
 /// # Errors
 /// `Io` if no thread can be started.
@@ -72,7 +73,7 @@ pub(crate) fn serve_with(
     listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
-    settings: (RespSettings, Options),
+    settings: (Config, RedisConf),
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
     manual::publish(&node);
@@ -87,17 +88,11 @@ pub(crate) fn serve_sentinel(
     listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
-    settings: RespSettings,
+    mut config: Config,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
-    serve_as(
-        true,
-        listener,
-        node,
-        requests,
-        (RespSettings { threads: 1, ..settings }, Options::default()),
-        tls,
-    )
+    config.server.resp.get_or_insert_default().threads = 1;
+    serve_as(true, listener, node, requests, (config, RedisConf::default()), tls)
 }
 
 fn serve_as(
@@ -105,18 +100,18 @@ fn serve_as(
     listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
-    (settings, options): (RespSettings, Options),
+    settings: (Config, RedisConf),
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot serve the Redis protocol: {e}"));
     let address = listener.local_addr().map_err(failed)?;
-    let limits = Limits {
-        threads: settings.threads,
-        connections_max: settings.connections_max + TURNED_AWAY_MAX,
-        drain_deadline: settings.drain_deadline,
-    };
     let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
-    let shared = Arc::new(Shared::new(node, requests, (settings, options), (address, is_sentinel), counters));
+    let shared = Arc::new(Shared::new(node, requests, settings, (address, is_sentinel), counters));
+    let limits = Limits {
+        threads: shared.settings.threads,
+        connections_max: shared.settings.connections_max + TURNED_AWAY_MAX,
+        drain_deadline: shared.settings.drain_deadline,
+    };
     if !is_sentinel {
         shared.take_notifications();
         shared.options.numbers.iter().for_each(|(name, value)| {

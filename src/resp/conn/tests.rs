@@ -11,17 +11,17 @@ use super::{
     run::{Next, Runner},
 };
 use crate::{
-    config::RespSettings,
     net::budget::Budget,
     node::{Node, Opening, upgrade::FORMAT_MAX},
     resp::{
-        Options,
+        RedisConf,
         command::{row::Run, table::TABLE},
         fail::Fail,
         session::Session,
         shared::Shared,
         wire::request::OwnedArgs,
     },
+    settings::Config,
 };
 
 const CASES: &str = include_str!("../../../benches/costs/cases.txt");
@@ -67,11 +67,11 @@ impl Direct {
             Arc::new(Node::open(settings, Components::os().unwrap(), Opening::Primary, &|_| ()).unwrap());
         node.config().mark_format(FORMAT_MAX).await.unwrap();
         let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
-        let options = Options { script_time: std::time::Duration::MAX, ..Options::default() };
+        let config = Config { script_time: std::time::Duration::MAX, ..Config::default() };
         let shared = Shared::new(
             node,
             Arc::new(Budget::new(1 << 30)),
-            (RespSettings::default(), options),
+            (config, RedisConf::default()),
             (address, false),
             counters,
         );

@@ -41,11 +41,6 @@ const MISS: u32 = 2048;
 const NEW: u32 = 4096;
 const ALL_CLASSES: u32 = STREAM | GENERIC | STRING | LIST | SET | HASH | SORTED_SET | EXPIRED | EVICTED;
 
-/// Whether all of them are letters of redis-server.
-pub fn are_letters(letters: &str) -> bool {
-    letters.chars().all(|letter| bits_of(letter).is_some())
-}
-
 fn bits_of(letter: char) -> Option<u32> {
     match LETTERS.iter().find(|(known, _)| *known == letter) {
         Some((_, bit)) => Some(*bit),
@@ -133,6 +128,7 @@ impl Notifications {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::redis::are_letters;
 
     #[test]
     fn letters_come_back_in_their_short_form() {
@@ -145,5 +141,8 @@ mod tests {
             assert_eq!(notifications.letters(), shown);
         }
         assert!(!are_letters("Q"));
+        for letter in ' '..='~' {
+            assert_eq!(are_letters(&letter.to_string()), bits_of(letter).is_some(), "{letter}");
+        }
     }
 }

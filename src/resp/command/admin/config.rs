@@ -14,7 +14,6 @@ use crate::{
     },
     resp::{
         command::subcommand::other_subcommand,
-        events::notifications::are_letters,
         fail::{Done, Fail, quoted},
         shared::Shared,
         wire::{
@@ -22,59 +21,18 @@ use crate::{
             request::{Args, is},
         },
     },
+    settings::{
+        ROWS,
+        redis::{are_letters, level_of},
+    },
 };
-
-/// The values of `loglevel`, each with our level.
-pub(crate) const LOG_LEVELS: [(&str, &str); 5] =
-    [("debug", "debug"), ("notice", "info"), ("verbose", "info"), ("warning", "warn"), ("nothing", "off")];
 
 /// `CONFIG` and its subcommands.
 pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
         (w, 3..) if is(w, "GET") => get(shared, args, reply),
         (w, 4..) if is(w, "SET") && args.len().is_multiple_of(2) => {
-            for n in (2..args.len()).step_by(2) {
-                let is_again = (2..n).step_by(2).any(|before| args[before].eq_ignore_ascii_case(&args[n]));
-                if is_again {
-                    return Err(failed(&args[n], "duplicate parameter"));
-                }
-            }
-            // All or none: each value is checked first, then the node may refuse its part.
-            let (mut change, by) = (Change::default(), &pass.grant().name.escape_debug().to_string());
-            let pairs = (2..args.len()).step_by(2);
-            let parse = |n| parse(shared, &args[n], &args[n + 1], &mut change).transpose();
-            let own = pairs.filter_map(parse).collect::<Result<Vec<_>, _>>()?;
-            let letters = own.iter().find_map(|parameter| match parameter {
-                Parameter::Notifications(letters) => Some(letters.clone()),
-                _ => None,
-            });
-            let scope = own.iter().find_map(|parameter| match parameter {
-                Parameter::Scope(scope) => Some(*scope),
-                _ => None,
-            });
-            if let Some(Parameter::MaxResident(max)) =
-                own.iter().find(|parameter| matches!(parameter, Parameter::MaxResident(_)))
-            {
-                if args.len() > 4 {
-                    return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
-                }
-                shared.node.live().set_max_resident(*max, by)?;
-            }
-            shared.node.live().check_change(&change)?;
-            if let Some(Parameter::Password(password)) =
-                own.iter().find(|parameter| matches!(parameter, Parameter::Password(_)))
-            {
-                require_password(shared, pass, password).await?;
-            }
-            shared
-                .node
-                .live()
-                .change_with(change, scope.unwrap_or_default(), letters, (by, Some(pass.caller())))
-                .await?;
-            own.into_iter().for_each(|parameter| set(shared, parameter, by));
-            let parameters =
-                Vec::from_iter((2..args.len()).step_by(2).map(|n| quoted(&args[n]).to_lowercase()));
-            tracing::info!(target: "audit", parameters = parameters.join(" "), by = pass.grant().name, "CONFIG SET was run");
+            set(shared, pass, args).await?;
             reply.ok();
         }
         (w, 2) if is(w, "RESETSTAT") => {
@@ -91,6 +49,49 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
         }
         _ => return other_subcommand("CONFIG", args, reply),
     }
+    Ok(())
+}
+
+/// The checked values of one `CONFIG SET`.
+#[derive(Default)]
+struct Pending {
+    change: Change,
+    scope: Scope,
+    letters: Option<String>,
+    max_resident: Option<u64>,
+    password: Option<Vec<u8>>,
+    /// The changes that cannot be refused, and are made last.
+    setters: Vec<Setter>,
+}
+
+/// Makes a change. The second argument is the requester, for the log.
+type Setter = Box<dyn FnOnce(&Shared, &str) + Send>;
+
+/// Sets all parameters or none: each value is checked first, and then the node may refuse its part.
+async fn set(shared: &Shared, pass: &Pass, args: Args<'_>) -> Done {
+    let names = (2..args.len()).step_by(2);
+    for n in names.clone() {
+        if (2..n).step_by(2).any(|before| args[before].eq_ignore_ascii_case(&args[n])) {
+            return Err(failed(&args[n], "duplicate parameter"));
+        }
+    }
+    let (mut pending, by) = (Pending::default(), &pass.grant().name.escape_debug().to_string());
+    names.clone().try_for_each(|n| parse(shared, &args[n], &args[n + 1], &mut pending))?;
+    let Pending { change, scope, letters, max_resident, password, setters } = pending;
+    if let Some(max) = max_resident {
+        if args.len() > 4 {
+            return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
+        }
+        shared.node.live().set_max_resident(max, by)?;
+    }
+    shared.node.live().check_change(&change)?;
+    if let Some(password) = password {
+        require_password(shared, pass, &password).await?;
+    }
+    shared.node.live().change_with(change, scope, letters, (by, Some(pass.caller()))).await?;
+    setters.into_iter().for_each(|set| set(shared, by));
+    let parameters = Vec::from_iter(names.map(|n| quoted(&args[n]).to_lowercase()));
+    tracing::info!(target: "audit", parameters = parameters.join(" "), by = pass.grant().name, "CONFIG SET was run");
     Ok(())
 }
 
@@ -122,8 +123,7 @@ fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
 /// Every parameter with its current value.
 fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = shared.node.settings();
-
-    let users = &shared.options.users;
+    let users = &shared.config.users;
     let mut all = vec![
         ("acl-pubsub-default", if users.has_channels { "allchannels" } else { "resetchannels" }.to_owned()),
         ("aclfile", users.file.as_ref().map(|path| path.display().to_string()).unwrap_or_default()),
@@ -148,7 +148,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("save", save_rule(&shared.node)),
         (
             "unixsocket",
-            shared.options.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+            shared.config.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
         ),
     ];
     all.retain(|(name, _)| shared.options.file_names.iter().all(|(other, _)| name != other));
@@ -159,7 +159,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
     );
     let numbers = NUMBERS
         .iter()
-        .filter(|number| shared.options.runs_scripts || !number.names.contains(&"lua-time-limit"));
+        .filter(|number| shared.config.runs_scripts || !number.names.contains(&"lua-time-limit"));
     all.extend(
         numbers.flat_map(|number| number.names.iter().map(|name| (*name, (number.get)(shared).to_string()))),
     );
@@ -185,114 +185,87 @@ fn failed(name: &[u8], why: &str) -> Fail {
     Fail::Text(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into())
 }
 
-/// A parameter that a [`Change`] lacks, and its new value.
-enum Parameter {
-    CheckpointInterval(Option<Duration>),
-    Number(&'static Number, i64),
-    MaxResident(u64),
-    Notifications(String),
-    Scope(Scope),
-    Password(Vec<u8>),
-    ProtectedMode(bool),
-}
-
-fn set(shared: &Shared, parameter: Parameter, by: &str) {
-    match parameter {
-        Parameter::CheckpointInterval(interval) => shared.node.live().set_checkpoint_interval(interval, by),
-        Parameter::Number(number, value) => (number.set)(shared, value),
-        Parameter::Notifications(_) => shared.take_notifications(),
-        Parameter::MaxResident(_) | Parameter::Password(_) | Parameter::Scope(_) => {}
-        Parameter::ProtectedMode(is_on) => shared.node.access().set_protected_mode(is_on),
-    }
-}
-
-/// Adds a parameter of the node to `change`, or returns a parameter of this port.
-fn parse(shared: &Shared, name: &[u8], value: &[u8], change: &mut Change) -> Result<Option<Parameter>, Fail> {
+/// Checks the new value of a parameter, and adds it to `pending`.
+fn parse(shared: &Shared, name: &[u8], value: &[u8], pending: &mut Pending) -> Done {
     if is(name, "requirepass") {
-        return Ok((!value.is_empty() || shared.node.access().requires_password())
-            .then(|| Parameter::Password(value.to_vec())));
+        pending.password =
+            (!value.is_empty() || shared.node.access().requires_password()).then(|| value.to_vec());
+        return Ok(());
     }
     let wrong = |why: &str| failed(name, why);
     let text = std::str::from_utf8(value).map_err(|_| wrong("the value is not UTF-8"))?;
-
-    Ok(Some(match name {
+    let Pending { change, setters, .. } = pending;
+    match name {
         w if is(w, "protected-mode") && (is(value, "yes") || is(value, "no")) => {
-            Parameter::ProtectedMode(is(value, "yes"))
+            let is_on = is(value, "yes");
+            setters.push(Box::new(move |shared, _| shared.node.access().set_protected_mode(is_on)));
         }
         w if let Some(number) = Number::named(w) => {
-            Parameter::Number(number, number.parse(value).map_err(|why| wrong(&why))?)
+            let value = number.parse(value).map_err(|why| wrong(&why))?;
+            setters.push(Box::new(move |shared, _| (number.set)(shared, value)));
         }
         w if is(w, "maxmemory") => {
             let bytes = parse_redis_bytes(text).ok_or_else(|| wrong("argument must be a memory value"))?;
             change.max_bytes = Some(if bytes == 0 { u64::MAX } else { bytes })
                 .filter(|_| bytes > 0 || shared.node.stats().max_bytes.is_some());
-            return Ok(None);
         }
-        w if is(w, "max-resident") => Parameter::MaxResident(
-            parse_redis_bytes(text)
-                .or_else(|| parse_bytes(text).ok())
-                .ok_or_else(|| wrong("argument must be a memory value"))?,
-        ),
+        w if is(w, "max-resident") => {
+            let bytes = parse_redis_bytes(text).or_else(|| parse_bytes(text).ok());
+            pending.max_resident = Some(bytes.ok_or_else(|| wrong("argument must be a memory value"))?);
+        }
         w if is(w, "maxmemory-policy") => {
             let policy = Policy::parse(text).map_err(|error| wrong(error.detail()))?;
-            change.eviction = Some(policy.eviction);
-            Parameter::Scope(policy.scope)
+            (change.eviction, pending.scope) = (Some(policy.eviction), policy.scope);
         }
         w if is(w, "fsync-interval") => {
             change.fsync_interval = Some(parse_span(text).map_err(|error| wrong(error.detail()))?);
-            return Ok(None);
         }
-        w if is(w, "log-level") => {
-            change.log_level = Some(text.to_owned());
-            return Ok(None);
-        }
+        w if is(w, "log-level") => change.log_level = Some(text.to_owned()),
         w if is(w, "loglevel") => {
-            let (_, level) = LOG_LEVELS.iter().find(|(known, _)| is(value, known)).ok_or_else(|| {
+            let level = level_of(text).ok_or_else(|| {
                 wrong("argument(s) must be one of the following: debug, verbose, notice, warning, nothing")
             })?;
-            change.log_level = Some((*level).to_owned());
-            return Ok(None);
+            change.log_level = Some(level.to_owned());
         }
         w if is(w, "rate-limit") => {
             let limit =
                 text.parse().map_err(|_| wrong("argument must be requests per second; 0 is no limit"))?;
             change.rate_limit = Some(limit);
-            return Ok(None);
         }
         w if is(w, "notify-keyspace-events") => {
             if !are_letters(text) {
                 return Err(wrong("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."));
             }
-            Parameter::Notifications(text.to_owned())
+            pending.letters = Some(text.to_owned());
+            setters.push(Box::new(|shared, _| shared.take_notifications()));
         }
         w if is(w, "save") && text != save_rule(&shared.node) => {
             if shared.node.storage().is_memory_only() {
                 return Err(wrong("this server keeps nothing on a disk, restart it without --memory-only"));
             }
-            Parameter::CheckpointInterval(parse_save_rule(text).map_err(wrong)?)
+            let interval = parse_save_rule(text).map_err(wrong)?;
+            setters
+                .push(Box::new(move |shared, by| shared.node.live().set_checkpoint_interval(interval, by)));
         }
+        _ => return check_unchanged(shared, name, text),
+    }
+    Ok(())
+}
 
-        w => match all(shared).into_iter().find(|(known, _)| is(w, known)) {
-            // Clients set parameters that they need. The current value is no change.
-            Some((_, current)) if current == text || !is_path(w) && current.eq_ignore_ascii_case(text) => {
-                return Ok(None);
-            }
-            Some((_, current)) => {
-                let how = flag(w)
-                    .filter(|_| shared.options.dump_file.is_none())
-                    .map(|flag| format!(", restart it with {flag}"))
-                    .unwrap_or_default();
-                return Err(wrong(&format!(
-                    "it cannot be changed while the server runs{how}, value='{current}'"
-                )));
-            }
-            None => {
-                let name = w.escape_ascii();
-                let what = format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'");
-                return Err(Fail::Text(what.into()));
-            }
-        },
-    }))
+/// Accepts the current value of a parameter that cannot be changed, because clients set the parameters that they need.
+fn check_unchanged(shared: &Shared, name: &[u8], text: &str) -> Done {
+    let Some((parameter, current)) = all(shared).into_iter().find(|(known, _)| is(name, known)) else {
+        let what =
+            format!("ERR Unknown option or number of arguments for CONFIG SET - '{}'", name.escape_ascii());
+        return Err(Fail::Text(what.into()));
+    };
+    if current == text || !is_path(name) && current.eq_ignore_ascii_case(text) {
+        return Ok(());
+    }
+    // A server that was started as redis-server takes no flags.
+    let row = ROWS.iter().find(|row| row.parameter == Some(parameter) && shared.options.dump_file.is_none());
+    let how = row.map(|row| format!(", restart it with --{}", row.name)).unwrap_or_default();
+    Err(failed(name, &format!("it cannot be changed while the server runs{how}, value='{current}'")))
 }
 
 fn is_path(parameter: &[u8]) -> bool {
@@ -320,23 +293,37 @@ fn parse_save_rule(text: &str) -> Result<Option<Duration>, &'static str> {
     }
 }
 
-/// The flag of this server that sets a parameter.
-fn flag(parameter: &[u8]) -> Option<&'static str> {
-    let flags = [
-        ("appendfsync", "--fsync"),
-        ("bind", "--bind"),
-        ("dir", "--data-dir"),
-        ("io-threads", "--resp-threads"),
-        ("port", "--resp-port"),
-    ];
-    flags.into_iter().find(|(known, _)| is(parameter, known)).map(|(_, flag)| flag)
-}
-
 /// The strongest `appendfsync` mode of Redis whose promise this node keeps.
 pub fn append_fsync(node: &Node) -> &'static str {
     match node.settings().fsync {
         Fsync::Always => "always",
         Fsync::Interval if node.fsync_interval() <= Some(Duration::from_secs(1)) => "everysec",
         Fsync::Interval | Fsync::Never | Fsync::Off => "no",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use emberkeep_storage::{Components, Settings};
+
+    use super::*;
+    use crate::{net::budget::Budget, node::Opening};
+
+    #[tokio::test]
+    async fn the_refusal_to_set_the_parameter_of_a_row_names_its_flag() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = Settings { fsync: Fsync::Off, ..Settings::new(dir.path()) };
+        let node =
+            Arc::new(Node::open(settings, Components::os().unwrap(), Opening::Primary, &|_| ()).unwrap());
+        let (counters, address) = (node.traffic().serve_redis(Vec::new), ([127, 0, 0, 1], 1).into());
+        let shared =
+            Shared::new(node, Arc::new(Budget::new(0)), Default::default(), (address, false), counters);
+        for (parameter, flag) in ROWS.iter().filter_map(|row| Some((row.parameter?, row.name))) {
+            let refusal = parse(&shared, parameter.as_bytes(), b"7", &mut Pending::default());
+            let advice = format!("restart it with --{flag},");
+            assert!(matches!(refusal, Err(Fail::Text(text)) if text.contains(&advice)), "{parameter}");
+        }
     }
 }

@@ -22,11 +22,11 @@ use crate::resp::{
 /// # Errors
 /// If scripts are off.
 pub fn budget(shared: &Shared, time: Duration) -> Result<Budget, Fail> {
-    match shared.options.runs_scripts {
+    match shared.config.runs_scripts {
         true => Ok(Budget {
             time,
             spent: Duration::ZERO,
-            memory: shared.options.script_memory,
+            memory: shared.config.script_memory,
             kills: shared.scripts.kills.clone(),
         }),
         false => Err(Fail::text("ERR this server runs no Lua: it was started with --scripts off")),

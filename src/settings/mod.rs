@@ -1,0 +1,23 @@
+//! The settings of a server: one table of flags, and the one struct, [`Config`], that the table fills.
+//!
+//! The flags, `--help`, the environment variables, the settings file, `config show` and the directives `emberkeep-NAME` all come from
+//! the table. A new setting is one row there, and the code that reads it.
+//!
+//! Not here: the public structs of the library (`config`), where values come from (`cli::sources`), and changes while the server
+//! runs (`cli::reload`, `CONFIG SET`).
+
+mod parts;
+pub(crate) mod redis;
+mod resolve;
+mod row;
+mod table;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub(crate) use self::{
+    parts::{Bind, RedisFiles, RedisServer, UserSettings},
+    resolve::by_flag,
+    table::{Config, ROWS},
+    values::{FsyncFlag, Limit, parse_port},
+};

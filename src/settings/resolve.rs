@@ -1,0 +1,209 @@
+//! The rules that involve several settings: defaults that depend on other values, and combinations that are refused.
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use clap::ArgMatches;
+use emberkeep_client::Address;
+
+use super::{
+    parts::{Bind, UserSettings},
+    table::{Config, Inputs, ROWS, read},
+};
+use crate::{
+    config::{RespSettings, TlsFiles, memory::MemoryLimit},
+    node::{
+        Fsync, Settings, TierSettings,
+        error::{Error, Result},
+    },
+};
+
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
+/// A snapshot reads and writes all cold values.
+const CHECKPOINT_INTERVAL_WITH_TIER: Duration = Duration::from_secs(24 * 3600);
+/// If this variable is 1, a server with a log has a tier to which everything spills, so that any test suite can run on cold values.
+const SPILL_ALL: &str = "EMBERKEEP_TEST_SPILL_ALL";
+/// Without a limit of all data, `--max-replay` defaults to the most that a node should hold.
+const MAX_REPLAY_WITHOUT_LIMIT: u64 = 200 << 30;
+/// A startup holds a whole log segment in memory. So below this resident limit …
+const SMALL_RESIDENT: u64 = 512 << 20;
+/// … segments have this length.
+const SMALL_SEGMENT: u64 = 16 << 20;
+
+impl Config {
+    /// Returns the defaults, overridden by the flags that were given.
+    ///
+    /// # Errors
+    /// `InvalidArgument`, with the flag and its valid values.
+    pub(crate) fn from_flags(matches: &ArgMatches) -> Result<Config> {
+        let (mut config, inputs) = read(matches);
+        config.server.tls = inputs.tls()?;
+        config.resolve_ports(&inputs)?;
+        config.resolve_engine(&inputs)?;
+        config.resolve_peers(&inputs)?;
+        // A password can be removed while the server runs, which must not open it to the network.
+        config.is_protected =
+            config.users != UserSettings::default() && !config.server.access.insecure_no_auth;
+        let open_to =
+            if config.is_protected { Ipv4Addr::LOCALHOST.into() } else { config.server.listen.ip() };
+        config.server.validate_for(open_to).map_err(by_flag)?;
+        config.tier = inputs.tier(&config.server.engine).map_err(by_flag)?;
+        Ok(config)
+    }
+
+    /// Returns the defaults, with these public settings of the Redis port.
+    pub(crate) fn with_resp(resp: RespSettings) -> Config {
+        let mut config = Config::default();
+        config.server.resp = Some(resp);
+        config
+    }
+
+    fn resolve_ports(&mut self, inputs: &Inputs) -> Result<()> {
+        let server = &mut self.server;
+        if self.binds.is_empty() {
+            self.binds.push(Bind { address: server.listen.ip(), is_optional: false });
+        }
+        self.binds = Bind::ordered(std::mem::take(&mut self.binds));
+        server.listen.set_ip(self.binds[0].address);
+        if let Some(port) = inputs.resp_port {
+            self.has_resp_port = port.is_some();
+            let port = port.or(self.unix_socket.as_ref().map(|_| 0));
+            server.resp = server.resp.take().zip(port).map(|(resp, port)| RespSettings {
+                port,
+                required: true,
+                ..resp
+            });
+        }
+        let off = |flag| Error::invalid(format!("{flag} has no meaning with --resp-port off: leave out one"));
+        if let Some(threads) = inputs.resp_threads {
+            server.resp.as_mut().ok_or_else(|| off("--resp-threads"))?.threads = threads.into();
+        }
+        if self.sentinel_port.is_some() && server.resp.is_none() {
+            return Err(off("--sentinel-port"));
+        }
+        Ok(())
+    }
+
+    fn resolve_engine(&mut self, inputs: &Inputs) -> Result<()> {
+        let engine = &mut self.server.engine;
+        if let Some(limit) = inputs.max_memory {
+            (engine.max_bytes, self.server.memory_percent) = (limit.bytes()?, limit.percent());
+        }
+        let resident = inputs.resident_bytes()?;
+        if let Some(resident) = resident {
+            // Otherwise snapshots would write many times more than the log.
+            engine.max_replay_bytes =
+                engine.max_replay_bytes.max(engine.max_bytes.unwrap_or(MAX_REPLAY_WITHOUT_LIMIT));
+            if resident < SMALL_RESIDENT {
+                engine.segment_bytes = SMALL_SEGMENT;
+            }
+        }
+        engine.segment_bytes = inputs.segment_size.unwrap_or(engine.segment_bytes);
+        // The engine requires at least one segment for both.
+        engine.checkpoint_bytes =
+            inputs.checkpoint_size.unwrap_or(engine.checkpoint_bytes.max(engine.segment_bytes));
+        engine.max_replay_bytes =
+            inputs.max_replay.unwrap_or(engine.max_replay_bytes.max(engine.checkpoint_bytes));
+        let usual = if resident.is_some() { CHECKPOINT_INTERVAL_WITH_TIER } else { CHECKPOINT_INTERVAL };
+        self.checkpoint_interval = inputs.checkpoint_interval.unwrap_or(Some(usual));
+        Ok(())
+    }
+
+    fn resolve_peers(&mut self, inputs: &Inputs) -> Result<()> {
+        let (peers, data_dir) = (&mut self.server.peers, &mut self.server.engine.data_dir);
+        if peers.discard_after.is_some() && peers.replica_of.is_none() {
+            return Err(Error::invalid("--discard-after needs --replica-of"));
+        }
+        if let Some(size) = inputs.set_size {
+            let wrong =
+                "--set-size needs --advertise with a numbered host, such as http://cache-4.example.com:8080";
+            let numbered = peers.advertise.as_ref().and_then(|own| numbered_peers(own, size));
+            (peers.members, peers.join) = numbered.ok_or_else(|| Error::invalid(wrong))?;
+            self.autoscale.set_size = size as usize;
+        }
+        if let Some(dir) = &inputs.data_dir {
+            data_dir.clone_from(dir);
+        } else if !peers.members.is_empty() || peers.join.is_some() {
+            // Nodes that start in the same working directory need data directories of their own.
+            data_dir.push(peers.node_id.clone().unwrap_or_else(|| self.server.listen.port().to_string()));
+        }
+        Ok(())
+    }
+}
+
+impl Inputs {
+    fn tls(&self) -> Result<Option<TlsFiles>> {
+        // Messages show a path, so it must not be the key.
+        let paths = [&self.tls_cert, &self.tls_key, &self.tls_client_ca];
+        if paths.into_iter().flatten().any(|path| path.to_string_lossy().contains("-----BEGIN ")) {
+            return Err(Error::invalid(
+                "--tls-cert, --tls-key and --tls-client-ca take the path of a file, not its content",
+            ));
+        }
+        match (self.tls_cert.clone(), self.tls_key.clone()) {
+            (Some(cert), Some(key)) => {
+                Ok(Some(TlsFiles { cert, key, client_ca: self.tls_client_ca.clone() }))
+            }
+            (None, None) if self.tls_client_ca.is_some() => {
+                Err(Error::invalid("--tls-client-ca needs --tls-cert and --tls-key"))
+            }
+            (None, None) => Ok(None),
+            _ => Err(Error::invalid("--tls-cert and --tls-key belong together")),
+        }
+    }
+
+    fn resident_bytes(&self) -> Result<Option<u64>> {
+        self.max_resident.map_or(Ok(None), MemoryLimit::bytes)
+    }
+
+    /// The tier of an engine with these settings.
+    fn tier(&self, engine: &Settings) -> Result<Option<TierSettings>> {
+        let (max, has_log) = (self.resident_bytes()?, engine.fsync != Fsync::Off);
+        let mut tier =
+            TierSettings::new(self.tier_dir.as_ref().unwrap_or(&engine.data_dir), max.unwrap_or(1 << 50));
+        tier.spills_all =
+            max.is_none() && has_log && std::env::var_os(SPILL_ALL).is_some_and(|value| value == "1");
+        match max {
+            None if self.tier_dir.is_some() && self.max_resident.is_none() => {
+                Err(Error::invalid("--tier-dir needs --max-resident"))
+            }
+            None => Ok(tier.spills_all.then_some(tier)),
+            Some(_) if !has_log => {
+                Err(Error::invalid("--max-resident has no meaning with --memory-only: leave out one"))
+            }
+            Some(_) => tier.validate().map(|()| Some(tier)).map_err(Error::from_engine),
+        }
+    }
+}
+
+/// Returns the values of `--peers` and `--join` that `--set-size` stands for.
+fn numbered_peers(own: &Address, size: u32) -> Option<(Vec<Address>, Option<Address>)> {
+    let label = own.host().split('.').next()?;
+    let (name, digits) = label.rsplit_once('-')?;
+    let number = u32::from(digits.parse::<u16>().ok().filter(|number| number.to_string() == digits)?);
+    let address = |number| own.to_string().replacen(label, &format!("{name}-{number}"), 1).parse().ok();
+    let first = number - number % size;
+    Some(((first..first + size).map(address).collect::<Option<_>>()?, address(0).filter(|_| first > 0)))
+}
+
+/// Rewrites `error` to name the flag instead of the field.
+pub(crate) fn by_flag(error: Error) -> Error {
+    let reworded = ROWS.iter().find_map(|row| {
+        let (field, unit) = row.validated_as?;
+        let rest = error.detail().strip_prefix(field)?.strip_prefix(' ')?;
+        Some(Error::invalid(format!("--{}{unit} {rest}", row.name)))
+    });
+    reworded.unwrap_or(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_numbered_host_names_its_set_and_the_first_node() {
+        let pod = |number: &str| format!("https://a-1-{number}.a-1-10.svc:8080").parse::<Address>().unwrap();
+        assert_eq!(numbered_peers(&pod("10"), 3), Some((["9", "10", "11"].map(pod).into(), Some(pod("0")))));
+        assert_eq!(numbered_peers(&pod("2"), 3), Some((["0", "1", "2"].map(pod).into(), None)));
+        assert_eq!(["x", "01"].map(|number| numbered_peers(&pod(number), 3)), [None, None]);
+    }
+}
