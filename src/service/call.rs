@@ -133,7 +133,7 @@ impl Admission {
     /// Checks that the pass is still valid. `None` stands for a request that needs no pass.
     ///
     /// # Errors
-    /// As [`Node::check_pass`].
+    /// As `Access::check_pass`.
     pub(crate) fn check(admission: Option<&Arc<Admission>>) -> Result<()> {
         admission.map_or(Ok(()), |admission| admission.node.access().check_pass(&admission.pass))
     }

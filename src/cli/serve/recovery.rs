@@ -14,7 +14,7 @@ use crate::{
     replica_set::driver::Start,
 };
 
-/// Carries [`Node::mandate`] across the restart.
+/// Carries `Topology::mandate` across the restart.
 const ENV_MANDATE: &str = "EMBERKEEP_RECOVERY_MANDATE";
 
 /// Returns the seat with which this member starts.

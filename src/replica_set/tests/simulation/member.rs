@@ -55,7 +55,7 @@ pub struct Member {
     pub sync_micros: Arc<AtomicU64>,
     /// No sync ends.
     pub is_stalled: Arc<AtomicBool>,
-    /// As [`Node::mandate`], for its next start.
+    /// As `Topology::mandate`, for its next start.
     pub mandate: Option<u64>,
     /// The state of the ledger at the last start, for [`Bug::VoteForgotten`].
     old_votes: Vec<(String, Vec<u8>)>,
