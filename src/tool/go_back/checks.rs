@@ -15,7 +15,7 @@ use crate::{
                 shards::{Shard, Source},
                 survey::Survey,
             },
-            source::{about, field},
+            source::{about, number},
         },
         progress::say,
     },
@@ -97,20 +97,17 @@ fn check_data(set: &mut Set, redis: &mut Connection) -> Result<(), Trouble> {
 
 /// The two sides count memory differently, so this is only a warning.
 pub(super) fn warn_of_memory(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
-    let number = |connection: &mut Connection, name| {
-        Ok(field(&connection.text("INFO", "memory")?, name)
-            .and_then(|number| number.parse::<u64>().ok())
-            .unwrap_or(0))
-    };
+    let memory =
+        |server: &mut Connection, name| server.text("INFO", "memory").map(|info| number(&info, name));
     let used = sets
         .all
         .iter_mut()
-        .map(|set| number(&mut set.connection, "used_memory_dataset"))
+        .map(|set| memory(&mut set.connection, "used_memory_dataset"))
         .sum::<Result<u64, Trouble>>()?;
     let limits = source
         .shards
         .iter_mut()
-        .map(|shard| number(shard.connection()?, "maxmemory"))
+        .map(|shard| memory(shard.connection()?, "maxmemory"))
         .collect::<Result<Vec<_>, _>>()?;
     let limit = limits.iter().sum();
     if !limits.contains(&0) && used > limit / 2 {

@@ -38,10 +38,10 @@ pub struct About {
     pub evicted: u64,
     /// Databases that have keys.
     pub keys: BTreeMap<u32, Keys>,
-    /// It answers as a node of Redis Cluster.
+    /// The server answers as a node of Redis Cluster.
     pub is_cluster: bool,
-    /// It is a replica, and this is the Redis port of its primary, if that is known.
     pub is_replica: bool,
+    /// The Redis port of the primary of a replica, if that is known.
     pub primary: (String, u16),
     /// A replica is connected to its primary.
     pub follows: bool,
@@ -52,9 +52,9 @@ pub struct About {
 /// How many keys a database has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keys {
-    /// All of them.
+    /// All keys.
     pub all: u64,
-    /// Those that expire.
+    /// The keys that expire.
     pub timed: u64,
 }
 
@@ -76,7 +76,7 @@ pub enum Kind {
     Collection(DataType),
     /// The key does not exist any more.
     Gone,
-    /// Another node has it.
+    /// Another node has the key.
     Moved,
     /// A type that is not copied.
     Other(String),
@@ -87,11 +87,11 @@ pub enum Kind {
 pub enum Value {
     /// Bytes, and their lifetime in milliseconds; `None`: until they are deleted.
     Text(Vec<u8>, Option<u64>),
-    /// It has expired or was deleted meanwhile.
+    /// The key has expired or was deleted meanwhile.
     Gone,
-    /// Another node has it now.
+    /// Another node has the key now.
     Moved,
-    /// It has become another type meanwhile.
+    /// The key has become another type meanwhile.
     Changed,
 }
 
@@ -279,7 +279,7 @@ impl Source {
                 .iter()
                 .find_map(|reply| if let Reply::Error(text) = reply { Some(text.clone()) } else { None });
             match (error, replies.pop().unwrap_or(Reply::Nil)) {
-                // The second: another set has just joined a single server.
+                // `CROSSSLOT` means that another set has just joined a single server.
                 (Some(text), _) if Shards::is_redirect(&text) || text.starts_with("CROSSSLOT") => {
                     values.extend(group.iter().map(|_| Value::Moved));
                 }
@@ -360,8 +360,14 @@ impl About {
     }
 }
 
+/// The value of a field of `INFO`.
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// The number in a field of `INFO`, or 0 if the field is missing or has no unsigned number.
+pub(crate) fn number(info: &str, name: &str) -> u64 {
+    field(info, name).and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 
 /// The hosts and ports of the replicas in `INFO replication`, except those without a port.
@@ -458,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_none_is_not_taken_for_one() {
+    fn a_malformed_reply_to_scan_is_no_page() {
         let bulk = |text: &str| Reply::Bulk(text.into());
         let of = |parts: &[Reply]| page(&Reply::Array(parts.to_vec()));
         let keys = Reply::Array(vec![bulk("a"), bulk("b")]);

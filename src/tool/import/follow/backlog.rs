@@ -4,7 +4,10 @@ use super::shards::Shard;
 use crate::{
     config::units::show_bytes,
     tool::{
-        import::{connection::Trouble, source::field},
+        import::{
+            connection::Trouble,
+            source::{field, number},
+        },
         progress::say,
     },
 };
@@ -34,15 +37,16 @@ impl Backlog {
     }
 
     fn parse(info: &str) -> Backlog {
-        let number = |name| field(info, name).and_then(|number| number.parse::<u64>().ok()).unwrap_or(0);
-        let limit =
-            [number("maxmemory"), number("total_system_memory")].into_iter().filter(|limit| *limit > 0).min();
-        let used = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
+        let limit = [number(info, "maxmemory"), number(info, "total_system_memory")]
+            .into_iter()
+            .filter(|limit| *limit > 0)
+            .min();
+        let used = number(info, "used_memory").saturating_sub(number(info, "mem_not_counted_for_evict"));
         Backlog {
-            size: number("repl_backlog_size"),
-            filled: number("repl_backlog_histlen"),
-            is_active: number("repl_backlog_active") == 1,
-            evicts_any_key: number("maxmemory") > 0
+            size: number(info, "repl_backlog_size"),
+            filled: number(info, "repl_backlog_histlen"),
+            is_active: number(info, "repl_backlog_active") == 1,
+            evicts_any_key: number(info, "maxmemory") > 0
                 && field(info, "maxmemory_policy").is_some_and(|policy| policy.starts_with("allkeys")),
             limit: limit.unwrap_or(0),
             free: limit.unwrap_or(0).saturating_sub(used),

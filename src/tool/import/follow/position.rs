@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::tool::import::source::field;
+use crate::tool::import::source::{field, number, replicas};
 
 /// How far a set of the target is with a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,9 +50,9 @@ pub(crate) struct Head {
     pub offset: u64,
     /// The history before its last promotion or restart, and the first offset that is not part of it.
     pub earlier: (String, u64),
-    /// The first offset that it can still send.
+    /// The first offset that the node can still send.
     pub backlog_from: u64,
-    /// It has paused its writes for `FAILOVER`.
+    /// The node has paused its writes for `FAILOVER`.
     pub is_failing_over: bool,
     /// The hosts and ports of its replicas. A tool such as this one has no port, and is left out.
     pub replicas: Vec<(String, u16)>,
@@ -61,15 +61,14 @@ pub(crate) struct Head {
 impl Head {
     pub fn parse(info: &str) -> Head {
         let text = |name| field(info, name).unwrap_or_default().to_owned();
-        let number = |name| text(name).parse().unwrap_or(0);
         Head {
             is_primary: text("role") == "master",
             history: text("master_replid"),
-            offset: number("master_repl_offset"),
-            earlier: (text("master_replid2"), number("second_repl_offset")),
-            backlog_from: number("repl_backlog_first_byte_offset"),
+            offset: number(info, "master_repl_offset"),
+            earlier: (text("master_replid2"), number(info, "second_repl_offset")),
+            backlog_from: number(info, "repl_backlog_first_byte_offset"),
             is_failing_over: field(info, "master_failover_state").is_some_and(|state| state != "no-failover"),
-            replicas: crate::tool::import::source::replicas(info),
+            replicas: replicas(info),
         }
     }
 
