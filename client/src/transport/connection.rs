@@ -39,7 +39,7 @@ pub struct Connection {
     input: Vec<u8>,
     from: usize,
     to: usize,
-    /// Has the part of a reply that was taken already.
+    /// The decoder holds the part of a reply that was taken already.
     decoder: Decoder,
 }
 
@@ -50,9 +50,17 @@ impl Connection {
     /// # Errors
     /// The errors of the system.
     pub fn open(address: impl ToSocketAddrs, silence_max: Duration) -> io::Result<Connection> {
+        Connection::open_within(address, CONNECT_DEADLINE, silence_max)
+    }
+
+    fn open_within(
+        address: impl ToSocketAddrs,
+        connect_max: Duration,
+        silence_max: Duration,
+    ) -> io::Result<Connection> {
         let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
         for address in address.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, CONNECT_DEADLINE) {
+            match TcpStream::connect_timeout(&address, connect_max) {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;
                     stream.set_read_timeout(Some(silence_max))?;
@@ -70,7 +78,19 @@ impl Connection {
     /// # Errors
     /// As [`open`](Self::open), and if the certificate of the server is not trusted.
     pub fn to(address: &Address, silence_max: Duration) -> io::Result<Connection> {
-        let connection = Connection::open((address.host(), address.port()), silence_max)?;
+        Connection::to_within(address, CONNECT_DEADLINE, silence_max)
+    }
+
+    /// As [`to`](Self::to), but each IP address of the server has `connect_max` to accept, which must not be zero.
+    ///
+    /// # Errors
+    /// As [`to`](Self::to).
+    pub fn to_within(
+        address: &Address,
+        connect_max: Duration,
+        silence_max: Duration,
+    ) -> io::Result<Connection> {
+        let connection = Connection::open_within((address.host(), address.port()), connect_max, silence_max)?;
         if !address.is_encrypted() {
             return Ok(connection);
         }

@@ -81,8 +81,29 @@ impl Connection {
         address: &Address,
         silence_max: Duration,
     ) -> Result<Connection, Trouble> {
+        Connection::log_in(role, address, client::Connection::to(&address.place(), silence_max))
+    }
+
+    /// As [`open_within`](Self::open_within), but connecting may take no longer than a reply.
+    pub(super) fn open_promptly(
+        role: &str,
+        address: &Address,
+        silence_max: Duration,
+    ) -> Result<Connection, Trouble> {
+        Connection::log_in(
+            role,
+            address,
+            client::Connection::to_within(&address.place(), silence_max, silence_max),
+        )
+    }
+
+    fn log_in(
+        role: &str,
+        address: &Address,
+        socket: io::Result<client::Connection>,
+    ) -> Result<Connection, Trouble> {
         let name = format!("{role} {address}");
-        let socket = client::Connection::to(&address.place(), silence_max).map_err(|e| lost(&name, &e))?;
+        let socket = socket.map_err(|e| lost(&name, &e))?;
         let mut connection =
             Connection { name, place: address.place(), socket, staged: Vec::new(), count: 0 };
         match &address.login {

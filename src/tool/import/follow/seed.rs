@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs},
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
     time::Duration,
 };
 
@@ -58,8 +58,7 @@ impl Seed {
 
     /// Connects to a node that may be lost, so connecting takes no longer than a reply.
     pub fn connect(&self, node: &Address, silence_max: Duration) -> Result<Connection, Trouble> {
-        knock(node, silence_max).map_err(|e| Trouble::Lost(format!("{} {node}: {e}", self.role)))?;
-        Connection::open_within(self.role, node, silence_max)
+        Connection::open_promptly(self.role, node, silence_max)
     }
 }
 
@@ -76,17 +75,10 @@ pub(crate) fn is_same(one: &Place, other: &Place) -> bool {
     one.port() == other.port() && (one.host() == other.host() || overlap())
 }
 
-fn knock(node: &Address, within: Duration) -> io::Result<()> {
-    let mut outcome = Err(io::ErrorKind::NotFound.into());
-    for address in resolve(&node.place())? {
-        outcome = outcome.or_else(|_| TcpStream::connect_timeout(&address, within).map(drop));
-    }
-    outcome
-}
-
-/// Whether its host says that nothing listens there. Silence proves nothing.
+/// Whether the host of a node says that nothing listens there. Silence proves nothing.
 pub(super) fn is_stopped(node: &Address, within: Duration) -> bool {
-    knock(node, within).is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
+    emberkeep_client::Connection::to_within(&node.place().encrypted(false), within, within)
+        .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Runs `work` for all at once, so that a silent node delays no other.
