@@ -3,13 +3,13 @@
 //! A run replaces only the note that it has checked. It connects to Redis before that, and closes the connections of all other runs
 //! afterwards. So a run that was suspended can write nothing once another has begun.
 
-use emberkeep_client::{Address as Place, peer::nonce};
+use emberkeep_client::peer::nonce;
 use serde::{Deserialize, Serialize};
 
 use crate::tool::import::{
     address::Address,
     connection::Trouble,
-    follow::{seed::is_same, sets::Sets},
+    follow::{endpoint::Endpoint, sets::Sets},
 };
 
 const NOTE: &str = "go-back";
@@ -17,10 +17,10 @@ const NOTE: &str = "go-back";
 /// A copy that has begun to replace the data of Redis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claim {
-    /// The stop that it belongs to.
+    /// The stop that the copy belongs to.
     id: String,
     run: String,
-    pub nodes: Vec<(String, u16)>,
+    pub nodes: Vec<Endpoint>,
     /// Programs may write to Redis from now on.
     pub is_complete: bool,
 }
@@ -35,7 +35,7 @@ impl Claim {
     }
 
     pub fn has(&self, node: &Address) -> bool {
-        self.nodes.iter().any(|(host, port)| is_same(&Place::new(&**host, *port), &node.place()))
+        self.nodes.iter().any(|claimed| claimed.is(node))
     }
 }
 
@@ -43,7 +43,7 @@ impl Claim {
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub name: String,
-    /// The text of the note that it has last seen or stored.
+    /// The text of the note that this run has last seen or stored.
     seen: String,
 }
 
@@ -55,7 +55,7 @@ impl Run {
 
     /// Fails if another run has changed the note meanwhile.
     pub fn claim(&mut self, sets: &mut Sets, nodes: &[Address], is_complete: bool) -> Result<(), Trouble> {
-        let nodes = nodes.iter().map(|node| (node.host.clone(), node.port)).collect();
+        let nodes = nodes.iter().map(Endpoint::from).collect();
         let claim = Claim { id: sets.all[0].id(), run: self.name.clone(), nodes, is_complete };
         let text = serde_json::to_string(&claim).expect("texts are valid JSON");
         sets.retrying(|sets| sets.all[0].import("NOTE", &[NOTE, &text, &self.seen].map(str::as_bytes)))?;

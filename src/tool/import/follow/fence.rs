@@ -2,13 +2,14 @@
 //!
 //! Replicas are fenced too, so a failover opens no way for writes. The target stores the earlier settings of each node.
 
-use emberkeep_client::{Address as Place, resp::Value as Reply};
+use emberkeep_client::resp::Value as Reply;
 use serde::{Deserialize, Serialize};
 
 use super::{
     digest::texts,
+    endpoint::Endpoint,
     position::Head,
-    seed::{Seed, at_once, is_same, is_stopped},
+    seed::{Seed, at_once, is_stopped},
     sentinel::Sentinels,
     sets::Sets,
     shards::Source,
@@ -31,31 +32,21 @@ const PARAMETERS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"];
 const FIRST: u32 = 99;
 /// A lag of 0 would turn the check off.
 const LAG: &str = "10";
-/// For a node whose earlier settings were not stored.
+/// The parameters for a node whose earlier settings were not stored.
 const DEFAULTS: [&str; 2] = ["0", LAG];
 
 /// The parameters of a node before the fence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Before {
-    host: String,
-    port: u16,
+    #[serde(flatten)]
+    node: Endpoint,
     values: [String; 2],
-    /// Of the process that was fenced.
+    /// The run id of the process that was fenced.
     #[serde(default)]
     run_id: String,
-    /// Its replication id then.
+    /// The replication id of that process when it was fenced.
     #[serde(default)]
     history: String,
-}
-
-impl Before {
-    fn is(&self, node: &Place) -> bool {
-        is_same(&self.place(), node)
-    }
-
-    fn place(&self) -> Place {
-        Place::new(&*self.host, self.port)
-    }
 }
 
 /// A node, and its parameters now.
@@ -72,13 +63,7 @@ impl Node {
         let [replicas, lag] = PARAMETERS.map(|name| parameter(&mut connection, name));
         let (values, info) = ([replicas?, lag?], connection.text("INFO", "default")?);
         let (run_id, head) = (field(&info, "run_id").unwrap_or_default().to_owned(), Head::parse(&info));
-        let now = Before {
-            host: node.host.clone(),
-            port: node.port,
-            values,
-            run_id,
-            history: head.history.clone(),
-        };
+        let now = Before { node: node.into(), values, run_id, history: head.history.clone() };
         Ok(Node { connection, now, head })
     }
 
@@ -100,7 +85,7 @@ impl Node {
         }
     }
 
-    /// `only`: it leaves a later fence than the one with this number.
+    /// Restores the parameters. With `only`, a fence with a higher number stays, and that is an error.
     fn lift(&mut self, before: &Before, only: Option<u32>) -> Result<(), Trouble> {
         if let Some(number) = self.fence() {
             if only.is_some_and(|own| own < number) {
@@ -163,13 +148,14 @@ pub(crate) fn standing(seed: &Seed, survey: &Survey, sets: &Sets) -> Result<Stan
     if primaries().any(|node| node.fence().is_none()) || sets.note(REOPENED) == Some(true) {
         return Ok(Standing::Broken);
     }
-    if !primaries().all(|node| noted.iter().any(|before| before.is(&node.now.place()))) {
+    if !primaries().all(|node| noted.iter().any(|before| before.node.is(node.now.node.clone()))) {
         return Ok(Standing::Foreign);
     }
     // Release 0.2.0 noted no run.
     let is_unbroken = |before: &Before| {
-        let is_it =
-            |node: &&Node| before.is(&node.now.place()) && [&*node.now.run_id, ""].contains(&&*before.run_id);
+        let is_it = |node: &&Node| {
+            before.node.is(node.now.node.clone()) && [&*node.now.run_id, ""].contains(&&*before.run_id)
+        };
         nodes.iter().find(is_it).is_some_and(|node| node.fence().is_some())
     };
     // A node that has restarted without its fence writes under a new id, and its replicas adopt that.
@@ -196,7 +182,7 @@ impl Fence {
         let (nodes, Noted(mut noted)) = (open_all(seed, nodes)?, Noted::in_target(sets));
         for node in &nodes {
             let now = node.now.clone();
-            let earlier = noted.iter().position(|other| other.is(&now.place()));
+            let earlier = noted.iter().position(|other| other.node.is(now.node.clone()));
             let earlier = earlier.map(|at| noted.remove(at));
             noted.push(match node.fence() {
                 None => now,
@@ -231,9 +217,8 @@ impl Fence {
 }
 
 /// Fences each node that answers, the last one first. Returns lines about the others.
-pub(crate) fn raise_each(seed: &Seed, nodes: &[(String, u16)], sets: &mut Sets) -> String {
-    let nodes =
-        nodes.iter().rev().map(|(host, port)| seed.node(host, *port)).filter(|node| !seed.skips(node));
+pub(crate) fn raise_each(seed: &Seed, nodes: &[Endpoint], sets: &mut Sets) -> String {
+    let nodes = nodes.iter().rev().map(|node| seed.noted(node)).filter(|node| !seed.skips(node));
     let failures = nodes.filter_map(|node| Fence::prepare(seed, &[node], sets).and_then(Fence::raise).err());
     failures
         .map(|why| format!("\n{why}\nthat node is not fenced, and may lack data: keep programs away from it"))
@@ -272,16 +257,16 @@ impl Noted {
     }
 
     pub fn has(&self, node: &Address) -> bool {
-        self.0.iter().any(|before| before.is(&node.place()))
+        self.0.iter().any(|before| before.node.is(node))
     }
 
-    pub fn nodes(self) -> Vec<(String, u16)> {
-        self.0.into_iter().map(|before| (before.host, before.port)).collect()
+    pub fn nodes(self) -> Vec<Endpoint> {
+        self.0.into_iter().map(|before| before.node).collect()
     }
 
     /// Leaves out all other nodes.
     pub fn among(mut self, nodes: &[Address]) -> Noted {
-        self.0.retain(|before| nodes.iter().any(|node| before.is(&node.place())));
+        self.0.retain(|before| nodes.iter().any(|node| before.node.is(node)));
         self
     }
 
@@ -289,7 +274,7 @@ impl Noted {
     /// Returns whether all run.
     pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<bool, Trouble> {
         let outcomes = at_once(&self.0, |before| {
-            let node = seed.node(&before.host, before.port);
+            let node = seed.noted(&before.node);
             if seed.skips(&node) {
                 return Ok(true);
             }
@@ -315,8 +300,7 @@ impl Noted {
 
     /// How an operator lifts the fence without the target.
     pub fn advice(&self, seed: &Seed) -> String {
-        let nodes =
-            Vec::from_iter(self.0.iter().map(|before| seed.node(&before.host, before.port).to_string()));
+        let nodes = Vec::from_iter(self.0.iter().map(|before| seed.noted(&before.node).to_string()));
         let replicas = self.0.last().map_or(DEFAULTS[0], |before| &before.values[0]);
         format!("{}; nodes={}", by_hand(replicas), nodes.join(","))
     }
@@ -326,7 +310,21 @@ pub(crate) fn by_hand(replicas: &str) -> String {
     format!("send `CONFIG SET {} {replicas}`, and behind Sentinel also `CONFIG REWRITE`", PARAMETERS[0])
 }
 
-/// After an abort: the nodes are no longer the target's concern.
+/// Removes the note after an abort.
 pub(super) fn forget(sets: &mut Sets) -> Result<(), Trouble> {
     sets.set_note(NOTE, None::<&Before>)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_of_release_0_2_0_is_read_and_keeps_its_fields() {
+        let before: Before = serde_json::from_str(r#"{"host":"a","port":7,"values":["0","10"]}"#).unwrap();
+        assert_eq!(
+            serde_json::to_string(&before).unwrap(),
+            r#"{"host":"a","port":7,"values":["0","10"],"run_id":"","history":""}"#
+        );
+    }
 }

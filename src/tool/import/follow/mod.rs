@@ -6,6 +6,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `seed`, `sentinel`, `shards`, `survey` | the source: what was named, its Sentinels, its primaries, and whether it has others |
+//! | `endpoint` | a node of the source, as the notes in the target store it |
 //! | `sets` | the primaries of the target |
 //! | `psync`, `queue`, `position` | the replication link, the files in which its bytes wait, and places in its stream |
 //! | `follower` | the copy and the stream of one shard |
@@ -17,6 +18,7 @@ mod backlog;
 mod busy;
 mod cut_over;
 mod digest;
+pub(crate) mod endpoint;
 pub(crate) mod fence;
 mod follower;
 pub(crate) mod position;

@@ -1,13 +1,10 @@
 //! What the operator has said about the Redis side, and how its other nodes are addressed.
 
-use std::{
-    io,
-    net::{IpAddr, SocketAddr, ToSocketAddrs},
-    time::Duration,
-};
+use std::{io, net::IpAddr, time::Duration};
 
 use emberkeep_client::Address as Place;
 
+use super::endpoint::Endpoint;
 use crate::tool::import::{
     address::Address,
     connection::{Connection, Trouble},
@@ -33,7 +30,7 @@ impl Seed {
     /// The address of a node that another one has reported. Redis reports IP addresses, which few certificates have, so a given name
     /// of the same host comes first.
     pub fn node(&self, host: &str, port: u16) -> Address {
-        let reported = Place::new(host, port);
+        let reported = Endpoint { host: host.to_owned(), port };
         let mut names = self
             .named
             .iter()
@@ -41,10 +38,15 @@ impl Seed {
             .map(Place::host)
             .chain([&*self.address.host]);
         let name = match self.address.is_encrypted && host.parse::<IpAddr>().is_ok() {
-            true => names.find(|name| is_same(&Place::new(*name, port), &reported)),
+            true => names.find(|name| reported.is(&Place::new(*name, port))),
             false => None,
         };
         self.address.at(&Place::new(name.unwrap_or(host), port))
+    }
+
+    /// As [`node`](Self::node), from a note.
+    pub fn noted(&self, node: &Endpoint) -> Address {
+        self.node(&node.host, node.port)
     }
 
     /// As [`node`](Self::node), from the words of a reply. A replica without a port is a tool such as this one.
@@ -53,26 +55,13 @@ impl Seed {
     }
 
     pub fn skips(&self, node: &Address) -> bool {
-        self.skipped.iter().any(|skipped| is_same(skipped, &node.place()))
+        self.skipped.iter().any(|skipped| Endpoint::from(skipped).is(node))
     }
 
     /// Connects to a node that may be lost, so connecting takes no longer than a reply.
     pub fn connect(&self, node: &Address, silence_max: Duration) -> Result<Connection, Trouble> {
         Connection::open_promptly(self.role, node, silence_max)
     }
-}
-
-fn resolve(place: &Place) -> io::Result<Vec<SocketAddr>> {
-    (place.host(), place.port()).to_socket_addrs().map(Vec::from_iter)
-}
-
-/// Whether both name one port of one host.
-pub(crate) fn is_same(one: &Place, other: &Place) -> bool {
-    let overlap = || {
-        let [one, other] = [one, other].map(|place| resolve(place).unwrap_or_default());
-        one.iter().any(|address| other.contains(address))
-    };
-    one.port() == other.port() && (one.host() == other.host() || overlap())
 }
 
 /// Whether the host of a node says that nothing listens there. Silence proves nothing.

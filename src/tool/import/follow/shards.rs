@@ -5,8 +5,9 @@ use std::{fmt, time::Duration};
 use emberkeep_client::{SLOTS, slot_of};
 
 use super::{
+    endpoint::Endpoint,
     position::{Head, Position},
-    seed::{Seed, is_same},
+    seed::Seed,
     sentinel::{Sentinels, View},
     sets::Sets,
 };
@@ -25,7 +26,7 @@ const NOTE: &str = "nodes";
 
 #[derive(Debug)]
 pub(crate) struct Shard {
-    /// It depends on the slots alone, so it stays after a failover and changes with a resharding.
+    /// The name depends on the slots alone, so it stays after a failover and changes with a resharding.
     pub name: String,
     pub slots: Slots,
     pub primary: Address,
@@ -109,8 +110,8 @@ pub(crate) struct Source {
 impl Source {
     /// Also takes the nodes that the target [remembers](Self::remember), if they are those of this source.
     pub fn open(seed: &Seed, sets: &Sets) -> Result<Source, Trouble> {
-        let noted = sets.note::<Vec<(String, u16)>>(NOTE).unwrap_or_default();
-        let noted = Vec::from_iter(noted.iter().map(|(host, port)| seed.node(host, *port)));
+        let noted = sets.note::<Vec<Endpoint>>(NOTE).unwrap_or_default();
+        let noted = Vec::from_iter(noted.iter().map(|node| seed.noted(node)));
         let mut source = match Sentinels::at_seed(seed)? {
             Some(sentinels) => Source::behind(seed, sentinels, &[])?,
             None if noted.contains(&seed.address) => Source::at_any(seed, &noted)?,
@@ -139,7 +140,7 @@ impl Source {
 
     /// Stores its nodes in the target, for later runs.
     pub fn remember(&self, sets: &mut Sets) -> Result<(), Trouble> {
-        let mut nodes = Vec::from_iter(self.nodes().map(|node| (node.host.clone(), node.port)));
+        let mut nodes = Vec::from_iter(self.nodes().map(Endpoint::from));
         nodes.sort();
         if sets.note(NOTE).as_ref() == Some(&nodes) { Ok(()) } else { sets.set_note(NOTE, Some(&nodes)) }
     }
@@ -166,7 +167,7 @@ impl Source {
             .or_else(|trouble| others.find_map(|node| Source::at(seed, node).ok()).ok_or(trouble))
     }
 
-    /// As this node sees it.
+    /// Reads the source as this node sees it.
     fn at(seed: &Seed, node: &Address) -> Result<Source, Trouble> {
         let mut connection = Connection::open_within(seed.role, node, SILENCE_MAX)?;
         let info = connection.text("INFO", "default")?;
@@ -196,7 +197,7 @@ impl Source {
         let mut view = sentinels.ask(seed)?;
         if !sentinels.is_named {
             let as_known =
-                |node: &Address| known.iter().find(|known| is_same(&known.place(), &node.place())).cloned();
+                |node: &Address| known.iter().find(|known| Endpoint::from(*known).is(node)).cloned();
             let unknown = format!("Sentinel names the primary {}, which no node has reported", view.primary);
             view.primary = as_known(&view.primary).ok_or(Trouble::Lost(unknown))?;
             (view.replicas, view.down) = (Vec::new(), view.down.iter().filter_map(as_known).collect());

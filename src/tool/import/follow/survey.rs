@@ -3,20 +3,21 @@
 use std::time::Duration;
 
 use super::{
+    endpoint::Endpoint,
     position::Head,
-    seed::{Seed, at_once, is_same, is_stopped},
+    seed::{Seed, at_once, is_stopped},
     shards::{Authority, Source},
 };
 use crate::tool::import::{address::Address, connection::Trouble, source::field};
 
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// For a node that Sentinel has given up. The survey also runs behind the fence, where waiting prolongs the pause.
+/// The limit for a node that Sentinel has given up. The survey also runs behind the fence, where waiting prolongs the pause.
 const DOWN_SILENCE_MAX: Duration = Duration::from_millis(200);
 
 /// The nodes of a source with one primary for each shard.
 #[derive(Debug)]
 pub(crate) struct Survey {
-    /// Those that run: the replicas, and then the primaries.
+    /// The nodes that run: the replicas, and then the primaries.
     pub running: Vec<Address>,
     pub down: Vec<Address>,
 }
@@ -94,10 +95,9 @@ impl Source {
             }
             let is_ours = !head.is_primary
                 && match &awaited {
-                    Some(awaited) => self
-                        .primaries()
-                        .chain(&self.others)
-                        .any(|known| is_same(&known.place(), &awaited.place())),
+                    Some(awaited) => {
+                        self.primaries().chain(&self.others).any(|known| Endpoint::from(known).is(awaited))
+                    }
                     None => heads().any(|own| own.history == head.history),
                 };
             if !is_ours {
