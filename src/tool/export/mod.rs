@@ -235,7 +235,7 @@ impl Export {
     }
 
     fn visit(&mut self, mut visit: Visit, output: &mut impl Sink) -> Result<(), Trouble> {
-        self.nodes.learn(&mut visit.source)?;
+        self.nodes.learn_at(&mut visit)?;
         let visible = visit.source.visible_slots()?;
         let skewed = visit.source.clock_doubt()?;
         let mut databases = std::mem::take(&mut visit.about.keys);
@@ -399,7 +399,7 @@ impl Export {
         }
     }
 
-    /// Notes a key that is not.
+    /// Notes a key that is missing from the file.
     fn miss(&mut self, db: u32, key: &[u8], why: &str) {
         self.progress.say(&format!("db{db} \"{}\" is left out: {why}", key.escape_ascii()));
         self.doubt.get_or_insert_with(|| "keys were left out".to_owned());

@@ -8,6 +8,7 @@ use std::{
 use crate::tool::import::{
     address::Address,
     connection::Trouble,
+    slot_scan::Visit,
     source::{About, Source},
 };
 
@@ -17,15 +18,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Every node that an export has heard of.
 pub(super) struct Nodes {
-    /// The named one comes first.
+    /// The named node comes first.
     all: Vec<Address>,
     /// The `INFO` of the named node when the export began.
     first: About,
+    /// No visit has begun since the named node reported its neighbours.
+    is_fresh: bool,
 }
 
 impl Nodes {
     pub fn of(seed: &Address, source: &mut Source, about: &About) -> Result<Nodes, Trouble> {
-        let mut nodes = Nodes { all: vec![seed.clone()], first: about.clone() };
+        let mut nodes = Nodes { all: vec![seed.clone()], first: about.clone(), is_fresh: true };
         nodes.learn(source)?;
         Ok(nodes)
     }
@@ -39,7 +42,13 @@ impl Nodes {
         self.first.is_cluster
     }
 
-    pub fn learn(&mut self, source: &mut Source) -> Result<(), Trouble> {
+    /// Learns the neighbours of a visited node, unless that node has just reported them.
+    pub fn learn_at(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
+        let has_reported = std::mem::take(&mut self.is_fresh) && visit.about.run_id == self.first.run_id;
+        if has_reported { Ok(()) } else { self.learn(&mut visit.source) }
+    }
+
+    fn learn(&mut self, source: &mut Source) -> Result<(), Trouble> {
         for node in source.neighbours()? {
             let node = self.all[0].at(&node);
             if !self.all.contains(&node) {
