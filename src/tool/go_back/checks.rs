@@ -10,7 +10,7 @@ use crate::{
         import::{
             connection::{Connection, Trouble},
             follow::{
-                fence::{self, Standing},
+                fence_proof::{self, Standing},
                 sets::{Set, Sets},
                 shards::{Shard, Source},
                 survey::Survey,
@@ -36,7 +36,7 @@ pub(super) fn check(source: &mut Source, sets: &mut Sets, is_forced: bool) -> Re
     let (survey, primary) = (source.survey()?, &source.shards[0].primary);
     let claim = Claim::in_target(sets)
         .filter(|claim| sets.all[0].is_stopped() && source.primaries().all(|node| claim.has(node)));
-    let why = match (claim, fence::standing(&source.seed, &survey, sets)?) {
+    let why = match (claim, fence_proof::standing(&source.seed, &survey, sets)?) {
         _ if is_forced => return Ok(survey),
         (Some(Claim { is_complete: true, .. }), _) => {
             "the copy is complete, so Redis may have newer writes".to_owned()

@@ -21,7 +21,8 @@ use crate::{
         import::{
             connection::Trouble,
             follow::{
-                fence::{self, Fence, Noted, REOPENED},
+                fence::{self, Fence, Noted},
+                fence_proof::REOPENED,
                 seed::Seed,
                 sets::{Set, Sets},
                 shards::Source,
@@ -146,7 +147,7 @@ impl Copy<'_> {
         self.replace()
     }
 
-    /// They change with each promotion and restart.
+    /// The replication ids of the primaries, which change with each promotion and restart.
     fn histories(&mut self) -> Vec<Option<String>> {
         self.source.shards.iter_mut().map(|shard| shard.head().ok().map(|head| head.history)).collect()
     }

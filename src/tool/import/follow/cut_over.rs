@@ -14,7 +14,8 @@ use emberkeep_client::peer::nonce;
 
 use super::{
     busy::{Busy, Compared},
-    fence::{self, Fence, Noted, REOPENED, Standing},
+    fence::{self, Fence, Noted},
+    fence_proof::{self, REOPENED, Standing},
     follower::{Followers, Recopy},
     seed::Seed,
     sets::Sets,
@@ -175,7 +176,7 @@ impl Drain {
         let compared = busy.compare(COMPARISON_MAX.min(left / 2))?;
         // A failover, a restart or a resharding meanwhile would have opened another way for writes.
         self.source = self.source.reopen()?;
-        fence::check(&mut self.source)?;
+        fence_proof::check(&mut self.source)?;
         self.run().map(|()| compared)
     }
 }
@@ -234,13 +235,13 @@ fn repeat(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trouble> {
     if !survey.running.iter().any(|node| noted.has(node)) {
         return Ok(doubt(&"it is not fenced by that cut-over"));
     }
-    let has_held = fence::standing(seed, &survey, sets)? == Standing::Held;
+    let has_held = fence_proof::standing(seed, &survey, sets)? == Standing::Held;
     if !has_held {
         sets.set_note(REOPENED, Some(&true))?;
     }
-    if fence::check(&mut source).is_err() {
+    if fence_proof::check(&mut source).is_err() {
         Fence::prepare(seed, &survey.running, sets)?.raise()?;
-        fence::check(&mut source)?;
+        fence_proof::check(&mut source)?;
         say(
             "a node of the source had no fence, and is fenced again; if it was a primary meanwhile, programs may have written to it",
         );

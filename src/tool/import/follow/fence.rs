@@ -1,6 +1,8 @@
 //! Makes Redis refuse writes, by asking for more replicas than it has. `CLIENT PAUSE` would not do: held writes run when it ends.
 //!
 //! Replicas are fenced too, so a failover opens no way for writes. The target stores the earlier settings of each node.
+//!
+//! Not here: the proof that the fence has held (`fence_proof`).
 
 use emberkeep_client::resp::Value as Reply;
 use serde::{Deserialize, Serialize};
@@ -12,8 +14,7 @@ use super::{
     seed::{Seed, at_once, is_stopped},
     sentinel::Sentinels,
     sets::Sets,
-    shards::Source,
-    survey::{SILENCE_MAX, Survey},
+    survey::SILENCE_MAX,
 };
 use crate::tool::{
     import::{
@@ -25,8 +26,6 @@ use crate::tool::{
 };
 
 const NOTE: &str = "fence";
-/// The note that Redis may have taken writes since the cut-over, although it is fenced again.
-pub(crate) const REOPENED: &str = "reopened";
 const PARAMETERS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"];
 /// The replicas that a first fence asks for. A fence over another one asks for one more, so each run knows its own.
 const FIRST: u32 = 99;
@@ -37,24 +36,24 @@ const DEFAULTS: [&str; 2] = ["0", LAG];
 
 /// The parameters of a node before the fence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Before {
+pub(super) struct Before {
     #[serde(flatten)]
-    node: Endpoint,
+    pub node: Endpoint,
     values: [String; 2],
     /// The run id of the process that was fenced.
     #[serde(default)]
-    run_id: String,
+    pub run_id: String,
     /// The replication id of that process when it was fenced.
     #[serde(default)]
-    history: String,
+    pub history: String,
 }
 
 /// A node, and its parameters now.
 #[derive(Debug)]
-struct Node {
-    connection: Connection,
-    now: Before,
-    head: Head,
+pub(super) struct Node {
+    pub connection: Connection,
+    pub now: Before,
+    pub head: Head,
 }
 
 impl Node {
@@ -68,7 +67,7 @@ impl Node {
     }
 
     /// The number of its fence, if it has one.
-    fn fence(&self) -> Option<u32> {
+    pub fn fence(&self) -> Option<u32> {
         let [replicas, lag] = &self.now.values;
         replicas.parse().ok().filter(|replicas| *replicas >= FIRST && lag != "0")
     }
@@ -127,46 +126,8 @@ pub(crate) fn parameter(connection: &mut Connection, name: &str) -> Result<Strin
     value.ok_or_else(|| connection.unexpected("CONFIG GET", &reply))
 }
 
-fn open_all(seed: &Seed, nodes: &[Address]) -> Result<Vec<Node>, Trouble> {
+pub(super) fn open_all(seed: &Seed, nodes: &[Address]) -> Result<Vec<Node>, Trouble> {
     at_once(nodes, |node| Node::open(seed, node)).into_iter().collect()
-}
-
-/// What became of the fence that this target has put on a Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// Redis has kept no write since.
-    Held,
-    /// Redis may have writes that the target lacks.
-    Broken,
-    /// Redis has a fence, but not of this target.
-    Foreign,
-}
-
-pub(crate) fn standing(seed: &Seed, survey: &Survey, sets: &Sets) -> Result<Standing, Trouble> {
-    let (nodes, Noted(noted)) = (open_all(seed, &survey.running)?, Noted::in_target(sets));
-    let primaries = || nodes.iter().filter(|node| node.head.is_primary);
-    if primaries().any(|node| node.fence().is_none()) || sets.note(REOPENED) == Some(true) {
-        return Ok(Standing::Broken);
-    }
-    if !primaries().all(|node| noted.iter().any(|before| before.node.is(node.now.node.clone()))) {
-        return Ok(Standing::Foreign);
-    }
-    // Release 0.2.0 noted no run.
-    let is_unbroken = |before: &Before| {
-        let is_it = |node: &&Node| {
-            before.node.is(node.now.node.clone()) && [&*node.now.run_id, ""].contains(&&*before.run_id)
-        };
-        nodes.iter().find(is_it).is_some_and(|node| node.fence().is_some())
-    };
-    // A node that has restarted without its fence writes under a new id, and its replicas adopt that.
-    let continues = |node: &Node| {
-        noted.iter().any(|before| [&node.head.history, &node.head.earlier.0].contains(&&before.history))
-    };
-    Ok(if noted.iter().all(is_unbroken) || primaries().all(continues) {
-        Standing::Held
-    } else {
-        Standing::Broken
-    })
 }
 
 /// Nodes whose parameters the target has stored.
@@ -225,27 +186,9 @@ pub(crate) fn raise_each(seed: &Seed, nodes: &[Endpoint], sets: &mut Sets) -> St
         .collect()
 }
 
-/// Checks that no node takes a write: the primaries are the only ones and refuse a write, and their replicas are fenced.
-pub(super) fn check(source: &mut Source) -> Result<(), Trouble> {
-    source.shards.iter_mut().try_for_each(|shard| {
-        let key = shard.unused_key();
-        match shard.connection()?.call(&[b"DEL", key.as_bytes()])? {
-            Reply::Error(text) if text.starts_with("NOREPLICAS") => Ok(()),
-            reply => Err(Trouble::fatal(format!(
-                "source {} is not fenced: it answers DEL with {reply}",
-                shard.primary
-            ))),
-        }
-    })?;
-    match open_all(&source.seed, &source.survey()?.running)?.iter().find(|node| node.fence().is_none()) {
-        Some(node) => Err(Trouble::fatal(format!("{} is not fenced", node.connection.name))),
-        None => Ok(()),
-    }
-}
-
 /// The nodes that may be fenced, with their earlier parameters.
 #[derive(Debug)]
-pub(crate) struct Noted(Vec<Before>);
+pub(crate) struct Noted(pub(super) Vec<Before>);
 
 impl Noted {
     pub fn in_target(sets: &Sets) -> Noted {

@@ -12,7 +12,7 @@
 //! | `follower` | the copy and the stream of one shard |
 //! | `run`, `backlog`, `users` | `--follow`: the checks before it, and its progress |
 //! | `digest`, `verify` | `--verify` |
-//! | `fence`, `busy`, `cut_over` | `--cut-over` and `--abort` |
+//! | `fence`, `fence_proof`, `busy`, `cut_over` | `--cut-over` and `--abort` |
 
 mod backlog;
 mod busy;
@@ -20,6 +20,7 @@ mod cut_over;
 mod digest;
 pub(crate) mod endpoint;
 pub(crate) mod fence;
+pub(crate) mod fence_proof;
 mod follower;
 pub(crate) mod position;
 mod psync;
