@@ -8,13 +8,11 @@ use emberkeep_client::{
     transport::Shards,
 };
 
-use super::address::Address;
+use super::{address::Address, refusal::Refusal};
 use crate::node::error::{Code, Error};
 
 /// A server that is silent for this long counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Temporary refusals: a retry can help.
-const PASSING: [&str; 5] = ["LOADING", "BUSY", "MASTERDOWN", "TRYAGAIN", "CLUSTERDOWN"];
 
 /// Why a request failed.
 #[derive(Debug)]
@@ -31,7 +29,7 @@ impl Trouble {
         Trouble::Fatal(Error::new(Code::Io, text))
     }
 
-    /// For a tool that retries no more.
+    /// The final error of a tool that retries no more.
     pub(crate) fn into_error(self) -> Error {
         match self {
             Trouble::Lost(why) => Error::new(Code::Io, why),
@@ -197,7 +195,7 @@ impl Connection {
         let first = text.split(' ').next().unwrap_or_default();
         let told = format!("{} refuses: {text}", self.name);
         match first {
-            _ if PASSING.contains(&first) => Trouble::Lost(told),
+            _ if Refusal::of(text).ends_by_itself() => Trouble::Lost(told),
             "NOAUTH" | "WRONGPASS" => Trouble::fatal(format!(
                 "{told}\ngive a user and a password: redis://user:password@host:port, or set the password of the \
                  source in REDISCLI_AUTH"

@@ -22,6 +22,7 @@
 //! | `fetch`, `spool`, `upload` | collections: reading them, keeping them meanwhile, writing large ones |
 //! | `slot_scan` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
+//! | `refusal` | the error replies that a retry may end |
 //! | `follow`, `writes` | the other kind of import, which repeats every write of its source |
 //! | `state`, `report` | the progress: saved for the next run, and at the end |
 //!
@@ -47,6 +48,7 @@ pub(crate) mod interrupt;
 pub(super) mod libraries;
 pub mod origin;
 mod page;
+mod refusal;
 mod report;
 pub(super) mod slot_scan;
 pub(super) mod source;
@@ -144,7 +146,7 @@ pub(crate) fn run_with_doubt(options: &Options, unfinished: Unfinished) -> Resul
     Ok((copy.report(), doubt))
 }
 
-/// One text for those that there are.
+/// Joins the doubts into one text.
 pub(super) fn all_doubts(doubts: [Option<String>; 2]) -> Option<String> {
     doubts.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"))
 }

@@ -18,17 +18,19 @@ use super::{
     clock::ServerTime,
     connection::{Connection, Trouble},
     origin::Origin,
+    refusal::Refusal,
     source::{self, About},
 };
 use crate::{name, node::skew::Skew};
 
-/// Refusals that are not about one key: every other key would meet them too.
-const FOR_ALL: [&str; 7] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "LOADING", "MASTERDOWN", "BUSY"];
 /// How long entries are sent again while no node takes them, and the pause in between.
-pub(super) const REDIRECTED_MAX: Duration = Duration::from_secs(10);
-pub(super) const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
+const REDIRECTED_MAX: Duration = Duration::from_secs(10);
+const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
 
-/// Enough to meet several sets of a cluster.
+/// Why a key cannot be routed.
+pub(super) const NO_OWNER: &str = "no node has the slot of a key";
+
+/// This number of probes is enough to meet several sets of a cluster.
 const PROBES: usize = 8;
 
 /// The server that is copied to.
@@ -36,11 +38,11 @@ const PROBES: usize = 8;
 pub struct Target {
     /// The node that was named.
     seed: Address,
-    pub(super) shards: Shards,
+    shards: Shards,
     nodes: HashMap<NodeAddress, Node>,
     /// The evictions of the primaries when they were last asked, and the sum of the increases.
     evicted: (HashMap<NodeAddress, u64>, u64),
-    /// Of the last entries that it has stored.
+    /// The probes of the last entries that the target has stored.
     pub probes: Vec<ResumeProbe>,
     /// The clock of the named node when the connection was made. All deadlines are by it.
     pub(super) clock: ServerTime,
@@ -71,9 +73,9 @@ impl ResumeProbe {
 pub(super) struct Node {
     pub(super) connection: Connection,
     db: Option<u32>,
-    /// Against the node that was named.
+    /// How its clock differs from that of the named node.
     skew: Skew,
-    /// It has received deadlines since its clock was last read.
+    /// The node has received deadlines since its clock was last read.
     has_new_deadlines: bool,
 }
 
@@ -177,13 +179,26 @@ impl Target {
         self.nodes.values().any(|node| node.has_new_deadlines).then_some(self.clock)
     }
 
-    /// Asks again which node takes which key.
-    pub(super) fn refresh(&mut self) -> Result<(), Trouble> {
-        let seed = self.seed.clone();
-        let connection = self.named();
-        let about = source::about(connection, &["server", "replication"])?;
-        self.shards = shards(connection, &seed, &about)?;
-        Ok(())
+    /// Repeats `attempt` while it returns a reason for that, and asks before each repetition which node takes which key.
+    pub(super) fn rerouting<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Target) -> Result<Result<T, String>, Trouble>,
+    ) -> Result<T, Trouble> {
+        let (begun, seed) = (Instant::now(), self.seed.clone());
+        loop {
+            match attempt(self)? {
+                Ok(done) => return Ok(done),
+                Err(why) if begun.elapsed() > REDIRECTED_MAX => return Err(Trouble::Lost(why)),
+                Err(_) => thread::sleep(REDIRECTED_PAUSE),
+            }
+            let about = source::about(self.named(), &["server", "replication"])?;
+            self.shards = shards(self.named(), &seed, &about)?;
+        }
+    }
+
+    /// The primary that takes this key.
+    pub(super) fn owner(&self, key: &[u8]) -> Option<NodeAddress> {
+        self.shards.owner(slot_of(key)).cloned()
     }
 
     /// The longest key or value that it takes.
@@ -224,25 +239,24 @@ impl Target {
     /// # Errors
     /// `Lost`: each may be stored or not. `Fatal` if the target refuses every entry.
     pub fn store(&mut self, db: u32, entries: &[Entry<'_>], overwrite: bool) -> Result<Vec<Stored>, Trouble> {
-        let (mut results, begun): (Vec<_>, _) = (entries.iter().map(|_| None).collect(), Instant::now());
-        let mut why = "no node has the slot of a key".to_owned();
-        loop {
+        let mut results = Vec::from_iter(entries.iter().map(|_| None));
+        let mut why = NO_OWNER.to_owned();
+        self.rerouting(|target| {
             let mut by_node = HashMap::<NodeAddress, Vec<usize>>::new();
             for at in (0..entries.len()).filter(|at| results[*at].is_none()) {
-                self.shards
-                    .owner(slot_of(entries[at].key))
-                    .into_iter()
-                    .for_each(|node| by_node.entry(node.clone()).or_default().push(at));
+                if let Some(node) = target.owner(entries[at].key) {
+                    by_node.entry(node).or_default().push(at);
+                }
             }
             for (place, places) in by_node {
-                let (node, mut redirected) = (self.node(&place)?, HashSet::new());
+                let (node, mut redirected) = (target.node(&place)?, HashSet::new());
                 if places.iter().any(|at| entries[*at].lasts_until.is_some()) {
                     node.admit_deadlines()?;
                 }
                 let replies = node.set(db, places.iter().map(|at| &entries[*at]), overwrite)?;
                 for (at, reply) in places.into_iter().zip(replies) {
                     match reply {
-                        Reply::Error(text) if Shards::is_redirect(&text) || text.starts_with("TIMEOUT") => {
+                        Reply::Error(text) if Refusal::of(&text).is_rerouted() => {
                             redirected.insert(entries[at].key);
                             why = format!("target {} refuses: {text}", place.authority());
                         }
@@ -252,24 +266,18 @@ impl Target {
                     }
                 }
             }
-            if results.iter().all(Option::is_some) {
-                let results: Vec<_> = results.into_iter().flatten().collect();
-                self.note_probes(db, entries, &results);
-                return Ok(results);
-            }
-            if begun.elapsed() > REDIRECTED_MAX {
-                return Err(Trouble::Lost(why));
-            }
-            thread::sleep(REDIRECTED_PAUSE);
-            self.refresh()?;
-        }
+            Ok(if results.iter().all(Option::is_some) { Ok(()) } else { Err(why.clone()) })
+        })?;
+        let results: Vec<_> = results.into_iter().flatten().collect();
+        self.note_probes(db, entries, &results);
+        Ok(results)
     }
 
     fn note_probes(&mut self, db: u32, entries: &[Entry<'_>], results: &[Stored]) {
         let is_there = |(_, stored): &(_, &Stored)| !matches!(stored, Stored::Refused(_));
         let mut stored: Vec<_> =
             entries.iter().zip(results).filter(is_there).map(|(entry, _)| entry).collect();
-        // Those that live longest.
+        // The keys that live longest make the best probes.
         stored.sort_by_key(|entry| entry.lasts_until.unwrap_or(u64::MAX));
         let probe = |entry: &Entry<'_>| ResumeProbe::new(db, entry.key, entry.lasts_until);
         self.probes.splice(..0, stored.into_iter().rev().take(PROBES).map(probe));
@@ -283,7 +291,7 @@ impl Target {
     pub fn has_lost(&mut self, probes: &[ResumeProbe]) -> Result<bool, Trouble> {
         for probe @ ResumeProbe { expires, .. } in probes {
             let (db, key) = probe.key();
-            let owner = self.shards.owner(slot_of(&key)).cloned();
+            let owner = self.owner(&key);
             let node = self
                 .node(&owner.ok_or_else(|| {
                     Trouble::Lost("no node of the target has the slot of a key".to_owned())
@@ -378,9 +386,7 @@ impl Node {
             Reply::Simple(_) => Ok(Stored::Copied),
             Reply::Nil => Ok(Stored::AlreadyThere),
             Reply::Error(text) if text.starts_with("BUSYKEY") => Ok(Stored::AlreadyThere),
-            Reply::Error(text) if FOR_ALL.iter().any(|word| text.starts_with(word)) => {
-                Err(self.connection.refused(&text))
-            }
+            Reply::Error(text) if Refusal::of(&text).ends_copy() => Err(self.connection.refused(&text)),
             Reply::Error(text) => Ok(Stored::Refused(text)),
             reply => Err(self.connection.unexpected("SET", &reply)),
         }

@@ -6,15 +6,16 @@
 //!
 //! A part can be repeated: the length of a list or a stream then shows whether it is there.
 
-use std::{borrow::Cow, thread, time::Instant};
+use std::borrow::Cow;
 
-use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_client::resp::Value as Reply;
 use emberkeep_storage::{DataType, Element};
 
 use super::{
     connection::{Connection, Trouble},
+    refusal::Refusal,
     stream,
-    target::{Node, REDIRECTED_MAX, REDIRECTED_PAUSE, Stored, Target},
+    target::{NO_OWNER, Node, Stored, Target},
 };
 use crate::node::export::Part;
 
@@ -34,7 +35,7 @@ pub struct Upload<'p> {
     /// No earlier part was written.
     pub is_first: bool,
     pub is_claimed: bool,
-    /// It was sent before, and may have arrived.
+    /// The part was sent before, and may have arrived.
     pub is_repeated: bool,
     pub overwrite: bool,
 }
@@ -84,7 +85,7 @@ impl Target {
                 return Ok(Ok(Stored::Refused(CHANGED.to_owned())));
             }
             let tried = node.transact(&part.key, |connection| upload.stage(connection))?;
-            if tried.as_ref().is_err_and(|why| why.starts_with("TIMEOUT")) {
+            if tried.as_ref().is_err_and(|why| Refusal::of(why) == Refusal::OutcomeUnknown) {
                 (is_claimed, is_repeated) = (true, true);
             }
             Ok(tried)
@@ -114,35 +115,22 @@ impl Target {
         (key, count): (&[u8], &[u8]),
         mut work: impl FnMut(&mut Node, Found) -> Tried,
     ) -> Result<Stored, Trouble> {
-        let begun = Instant::now();
-        loop {
-            let why = match self.shards.owner(slot_of(key)).cloned() {
-                None => "no node has the slot of a key".to_owned(),
-                Some(place) => {
-                    let node = self.node(&place)?;
-                    node.select(db)?;
-                    node.connection.stage(&[b"WATCH", key]);
-                    node.connection.stage(&[b"PEXPIRETIME", key]);
-                    node.connection.stage(&[count, key]);
-                    let tried = match &node.connection.send()?[..] {
-                        [Reply::Simple(_), Reply::Int(end), len] if !is_passing(len) => {
-                            work(node, Found::of(*end, len))?
-                        }
-                        replies => node.failure(replies)?,
-                    };
-                    node.connection.ask(&[b"UNWATCH"])?;
-                    match tried {
-                        Ok(stored) => return Ok(stored),
-                        Err(why) => format!("target {} refuses: {why}", place.authority()),
-                    }
+        self.rerouting(|target| {
+            let Some(place) = target.owner(key) else { return Ok(Err(NO_OWNER.to_owned())) };
+            let node = target.node(&place)?;
+            node.select(db)?;
+            node.connection.stage(&[b"WATCH", key]);
+            node.connection.stage(&[b"PEXPIRETIME", key]);
+            node.connection.stage(&[count, key]);
+            let tried = match &node.connection.send()?[..] {
+                [Reply::Simple(_), Reply::Int(end), len] if !is_passing(len) => {
+                    work(node, Found::of(*end, len))?
                 }
+                replies => node.failure(replies)?,
             };
-            if begun.elapsed() > REDIRECTED_MAX {
-                return Err(Trouble::Lost(why));
-            }
-            thread::sleep(REDIRECTED_PAUSE);
-            self.refresh()?;
-        }
+            node.connection.ask(&[b"UNWATCH"])?;
+            Ok(tried.map_err(|why| format!("target {} refuses: {why}", place.authority())))
+        })
     }
 }
 
@@ -200,7 +188,7 @@ fn is_passing(reply: &Reply) -> bool {
     let Reply::Error(text) = reply else { return false };
     // An `EXEC` has the reason of its refusal at the end.
     let text = text.split_once("because of: ").map_or(&**text, |(_, why)| why);
-    Shards::is_redirect(text) || text.starts_with("TIMEOUT")
+    Refusal::of(text).is_rerouted()
 }
 
 impl Upload<'_> {

@@ -5,11 +5,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use emberkeep_client::resp::Value as Reply;
 use emberkeep_storage::limits::DEADLINE_MAX;
 
-use super::sets::is_temporary;
 use crate::{
     node::skew::Skew,
     tool::import::{
         connection::{Connection, Trouble},
+        refusal::is_temporary,
         stream::{bytes, field, items},
     },
 };

@@ -17,6 +17,7 @@ use crate::{
     tool::import::{
         address::Address,
         connection::{Connection, Trouble},
+        refusal::is_temporary,
     },
 };
 
@@ -24,24 +25,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How long a step that someone waits for is retried.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The beginnings of refusals that an election, time or an operator ends.
-const TEMPORARY: [&str; 10] = [
-    "READONLY",
-    "TIMEOUT",
-    "LOADING",
-    "TRYAGAIN",
-    "MOVED",
-    "CLUSTERDOWN",
-    "MASTERDOWN",
-    "MISCONF",
-    "OOM",
-    "ERR overloaded",
-];
-
-/// Whether a retry may end this refusal.
-pub(crate) fn is_temporary(text: &str) -> bool {
-    TEMPORARY.iter().any(|code| text.starts_with(code)) || text.contains("try again")
-}
 
 #[derive(Debug)]
 pub(crate) struct Set {
@@ -129,7 +112,7 @@ pub(crate) struct Sets {
     role: &'static str,
     /// Every node that was heard of.
     nodes: Vec<Address>,
-    /// Those that have slots, by their numbers.
+    /// The sets that have slots, by their numbers.
     pub all: Vec<Set>,
     /// A connection may be dead, or in the middle of a reply.
     is_broken: bool,
@@ -143,7 +126,7 @@ impl Sets {
         sets.retrying(|_| Ok(())).map(|()| sets)
     }
 
-    /// For another thread, which connects at its first attempt.
+    /// A copy for another thread, which connects at its first attempt.
     pub fn fork(&self) -> Sets {
         Sets { role: self.role, nodes: self.nodes.clone(), all: Vec::new(), is_broken: true }
     }
@@ -216,7 +199,7 @@ impl Sets {
         })
     }
 
-    /// Refuses release 0.2.0, which knows neither stops nor the attempts of a cut-over.
+    /// Refuses release 0.2.0, which knows neither stops nor the attempts of a cut-over. Only its help text shows that.
     pub fn require_attempts(&mut self) -> Result<(), Trouble> {
         self.retrying(|sets| {
             sets.all.iter_mut().try_for_each(|set| match set.call(&[b"IMPORT", b"HELP"])? {
