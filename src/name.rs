@@ -57,6 +57,8 @@ pub mod header {
     pub const MIN_SEQ: &str = "emberkeep-min-seq";
     /// `1`: the request is for this node only.
     pub const NO_FORWARD: &str = "emberkeep-no-forward";
+    /// `1`: the client asks `/cluster/status` only for the map, and expects a refusal from a node outside a replica set.
+    pub(crate) const MAP_ONLY: &str = "emberkeep-map-only";
     /// The cluster in which a request was forwarded.
     pub const CLUSTER: &str = "emberkeep-cluster";
     /// The forwarding node names its kind here. The receiver uses it to decide whether it may forward the request again.

@@ -13,6 +13,7 @@ use crate::{
     },
     name,
     node::{Fsync, Node},
+    reports::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
     system,
 };
 
@@ -227,10 +228,10 @@ fn recovery(report: &RecoveryReport) -> String {
     if report.created {
         return "a new, empty data directory".to_owned();
     }
-    let stop = if report.clean { "a clean stop" } else { "an unclean stop" };
-    let mut out = format!("{} items after {stop}, in {}", report.items, took(report.took));
+    let stop = if report.clean { AFTER_CLEAN_STOP } else { "items after an unclean stop" };
+    let mut out = format!("{} {stop}, in {}", report.items, took(report.took));
     if let Some(lsn) = report.snapshot {
-        write!(out, "; snapshot {lsn} with {} entries", report.snapshot_entries)
+        write!(out, "{SNAPSHOT_LOADED}{lsn} with {} entries", report.snapshot_entries)
             .expect("strings do not fail");
     }
     write!(out, "; replayed {} records, {}", report.replayed_frames, show_bytes(report.replayed_bytes))

@@ -4,11 +4,14 @@
 
 use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 
-use crate::node::{
-    DataType, Entry,
-    error::{Code, Error},
-    stream::StreamId,
-    transaction::{Aborted, Refused},
+use crate::{
+    node::{
+        DataType, Entry,
+        error::{Code, Error},
+        stream::StreamId,
+        transaction::{Aborted, Refused},
+    },
+    reports::marks::REPLY_TOO_LONG,
 };
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
@@ -203,7 +206,7 @@ pub const NO_MEMORY: &str =
 
 /// A reply that would need more memory than one client may take.
 pub fn too_long(max: usize) -> Fail {
-    Fail::Text(format!("ERR the reply would be too long, ask for fewer values at a time, max={max}").into())
+    Fail::Text(format!("{REPLY_TOO_LONG}, ask for fewer values at a time, max={max}").into())
 }
 
 /// An error of the node as a reply.

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use emberkeep_client::Address;
 use emberkeep_storage::Lsn;
-use serde::Serialize;
 
 use self::slots::{Log, recency};
 use super::inquiry::{Answer, Answers};
@@ -22,6 +21,7 @@ use crate::{
         role::{Formed, Member},
     },
     placement::{Advertised, FIRST, Slots, zone_policy::ZonePolicy},
+    reports::cluster::SetReport,
 };
 
 /// The lost site may still hold elections. That site's terms stay below the new ones, so that no version names two values.
@@ -33,25 +33,6 @@ pub(crate) struct Report {
     /// The revision of the newest policy, which the recovery raises by one.
     pub revision: u64,
     pub sets: Vec<SetReport>,
-}
-
-/// The report on one set in a recovery.
-#[derive(Debug, Serialize)]
-pub(crate) struct SetReport {
-    set: u16,
-    /// The number of the set's members in the zone, and how many of them answer.
-    members: usize,
-    answering: usize,
-    /// The member with the longest log.
-    source: Option<String>,
-    last_seq: Option<String>,
-    last_write_ms: Option<u64>,
-    /// The time since any of those members heard a primary.
-    last_contact_age_ms: Option<u64>,
-    /// The set's slots whose keys no survivor is known to have.
-    missing_slots: Option<Slots>,
-    /// Why the set needs `--allow-missing`.
-    problem: Option<String>,
 }
 
 pub(super) struct Situation<'a> {

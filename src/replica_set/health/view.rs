@@ -29,6 +29,7 @@ use crate::{
         timing::Timing,
         zones::layout::Layout,
     },
+    reports::{self, cluster::SetStatus},
 };
 
 /// A member is fit to take over if its disk is this many times faster.
@@ -392,26 +393,26 @@ impl Facts {
         sorted.sort_by_key(|(id, member)| (self.layout.zones.get(id), &member.name));
         let node = |(id, member): (&u64, &Member)| {
             let Condition { state, problem, lag } = members.remove(id).unwrap_or_default();
-            json!({
-                "id": member.name,
-                "uid": uid(*id),
-                "url": member.http,
-                "redis": member.resp,
-                "role": if self.primary == Some(*id) { "primary" } else { "replica" },
-                "zone": self.layout.zones.get(id),
-                "votes": self.voters.contains(id),
-                "state": state,
-                "problem": problem,
-                "lag": lag,
-            })
+            reports::cluster::Member {
+                id: member.name.clone(),
+                uid: Some(uid(*id)),
+                url: Some(member.http.clone()),
+                redis: member.resp.clone(),
+                role: if self.primary == Some(*id) { "primary" } else { "replica" }.to_owned(),
+                zone: self.layout.zones.get(id).cloned(),
+                votes: Some(self.voters.contains(id)),
+                state: json!(state).as_str().expect("a state is a name").to_owned(),
+                problem,
+                lag: lag.map(|Lag { frames, bytes, ms }| reports::node::Lag { frames, bytes, ms: Some(ms) }),
+            }
         };
-        json!({
-            "primary": self.primary.map(|id| self.name(id)),
-            "term": self.term,
-            "nodes": sorted.into_iter().map(node).collect::<Vec<_>>(),
-            "removed": self.is_removed,
-            "writable": trouble.is_none(),
-            "problem": trouble.map(|trouble| trouble.why),
+        json!(SetStatus {
+            primary: self.primary.map(|id| self.name(id).to_owned()),
+            term: Some(self.term),
+            nodes: Some(sorted.into_iter().map(node).collect()),
+            removed: self.is_removed,
+            writable: Some(trouble.is_none()),
+            problem: trouble.map(|trouble| trouble.why),
         })
     }
 }

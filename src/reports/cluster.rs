@@ -1,0 +1,233 @@
+//! The replies under `/cluster`: the status of a replica set, its cluster and its zones, and the report of a recovery.
+
+use serde::{Deserialize, Serialize};
+
+use super::node::{AnyVerdict, Lag};
+use crate::{
+    node::operations::Operation,
+    placement::{Slots, zone_policy::ZonePolicy},
+};
+
+/// The reply to `GET /cluster/status`. A member relays `set` from its primary, which may run another release, so the server
+/// keeps that part as JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status<Set = SetStatus> {
+    #[serde(flatten)]
+    pub set: Set,
+    #[serde(rename = "self")]
+    pub own_name: String,
+    pub replica_set: bool,
+    pub verdict: Option<AnyVerdict>,
+    /// Release 0.2.0 lists no operations.
+    pub operations: Option<Vec<Operation>>,
+    pub format_version: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<Cluster>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zones: Option<Zones>,
+    pub autoscale: Option<Autoscale>,
+    pub spares: Vec<String>,
+}
+
+impl Status {
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.set.nodes.iter().flatten()
+    }
+
+    pub fn operations(&self) -> &[Operation] {
+        self.operations.as_deref().unwrap_or_default()
+    }
+}
+
+/// The replica set of the node that answers.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SetStatus {
+    pub primary: Option<String>,
+    pub term: Option<u64>,
+    /// A node that is a whole set of a cluster lists no members.
+    pub nodes: Option<Vec<Member>>,
+    pub removed: bool,
+    pub writable: Option<bool>,
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Member {
+    /// The name of the member. Its replacement may have the same name, but has another `uid`.
+    pub id: String,
+    pub uid: Option<String>,
+    pub url: Option<String>,
+    pub redis: Option<String>,
+    pub role: String,
+    pub zone: Option<String>,
+    /// Releases without zones do not report the vote.
+    pub votes: Option<bool>,
+    pub state: String,
+    pub problem: Option<String>,
+    pub lag: Option<Lag>,
+}
+
+/// The cluster as the node that answers knows it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Cluster {
+    pub own: u16,
+    pub epoch: u64,
+    pub sets: Vec<ListedSet>,
+    pub moves: Vec<SlotMove>,
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ListedSet {
+    pub number: u16,
+    pub weight: u32,
+    pub slots: usize,
+    pub ranges: String,
+    /// The primary comes first.
+    pub nodes: Vec<ListedNode>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ListedNode {
+    pub url: String,
+    pub redis: Option<String>,
+    pub state: Option<String>,
+    pub epoch: Option<u64>,
+    pub reads_per_second: Option<u64>,
+    pub bytes: Option<u64>,
+    /// Only the nodes of a set that uses zones have a seat.
+    #[serde(flatten)]
+    pub seat: Option<Seat>,
+}
+
+/// The part that a node has in the zones of its set.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Seat {
+    pub zone: Option<String>,
+    pub votes: bool,
+    pub lag: Option<SeatLag>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SeatLag {
+    pub ms: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SlotMove {
+    pub from: u16,
+    pub to: u16,
+    pub slots: usize,
+}
+
+/// The zone policy in a status. The replies to `POST /cluster/zones` and `/cluster/switch` have only the policy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Zones {
+    #[serde(flatten)]
+    pub policy: ZonePolicy,
+    /// A line for each set that does not follow the policy yet. It begins with [`Zones::label`].
+    pub pending: Vec<String>,
+}
+
+impl Zones {
+    /// The beginning of the line about a set in `pending`.
+    pub fn label(set: u16) -> String {
+        format!("set {set}: ")
+    }
+}
+
+/// The advice of the autoscaler.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Autoscale {
+    pub automatic: bool,
+    pub wanted_nodes: usize,
+    pub advised_sets: usize,
+    pub reason: String,
+}
+
+/// The reply to `POST /cluster/recover`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Recovery {
+    pub recovered: bool,
+    pub revision: u64,
+    pub sets: Vec<SetReport>,
+}
+
+/// What a recovery keeps of one set.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SetReport {
+    pub set: u16,
+    /// The number of its members in the zone, and of those that answer.
+    pub members: usize,
+    pub answering: usize,
+    /// The member with the longest log. A lost set has none.
+    pub source: Option<String>,
+    pub last_seq: Option<String>,
+    pub last_write_ms: Option<u64>,
+    /// The time since any of these members heard a primary.
+    pub last_contact_age_ms: Option<u64>,
+    /// The slots whose keys no survivor is known to have.
+    pub missing_slots: Option<Slots>,
+    /// Why the set needs `--allow-missing`.
+    pub problem: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_status_keeps_its_fields_their_order_and_its_nulls() {
+        let text = concat!(
+            r#"{"primary":"a","term":2,"nodes":[{"id":"a","uid":"1f","url":"u","redis":null,"role":"primary","zone":null,"#,
+            r#""votes":true,"state":"ready","problem":null,"lag":{"frames":0,"bytes":0,"ms":0}}],"removed":false,"writable":true,"#,
+            r#""problem":null,"self":"a","replica_set":true,"verdict":null,"operations":[],"format_version":4,"#,
+            r#""cluster":{"own":1,"epoch":3,"sets":[{"number":1,"weight":1,"slots":2,"ranges":"0-1","nodes":["#,
+            r#"{"url":"u","redis":null,"state":"up","epoch":3,"reads_per_second":0,"bytes":9,"zone":null,"votes":true,"lag":null},"#,
+            r#"{"url":"v","redis":null,"state":null,"epoch":null,"reads_per_second":null,"bytes":null}]}],"#,
+            r#""moves":[{"from":1,"to":2,"slots":1}],"problem":null},"#,
+            r#""zones":{"revision":1,"primary":null,"voting":["x"],"pending":[]},"autoscale":null,"spares":[]}"#
+        );
+        assert_eq!(json!(serde_json::from_str::<Status>(text).unwrap()).to_string(), text);
+    }
+
+    #[test]
+    fn a_status_without_the_newer_fields_is_read() {
+        let member =
+            json!({ "id": "a", "uid": "1f", "url": "u", "role": "replica", "state": "silent", "lag": null });
+        let status: Status =
+            serde_json::from_value(json!({ "primary": null, "term": 2, "nodes": [member] })).unwrap();
+        assert_eq!(Vec::from_iter(status.members().map(|member| (&*member.id, member.votes))), [("a", None)]);
+        assert!(status.set.writable.is_none() && status.operations.is_none() && status.verdict.is_none());
+    }
+
+    #[test]
+    fn a_status_with_unknown_fields_and_names_is_read() {
+        let status: Status = serde_json::from_value(json!({
+            "new": 1,
+            "nodes": [{ "state": "new", "new": 1 }],
+            "verdict": { "level": "new", "writes": false },
+            "operations": [{ "kind": "new" }],
+            "zones": { "revision": 7, "primary": null, "voting": [], "new": 1 },
+        }))
+        .unwrap();
+        assert_eq!((&*status.members().next().unwrap().state, status.operations().len()), ("new", 1));
+        assert!(status.verdict.unwrap().refuses_writes());
+        assert_eq!(status.zones.unwrap().policy.revision, 7);
+    }
+}

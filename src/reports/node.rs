@@ -1,0 +1,155 @@
+//! The replies about one node: its health, its replication and its API keys.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::node::{Status, verdict::Verdict};
+
+/// The reply to `GET /health`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Health {
+    pub status: String,
+    pub verdict: Option<AnyVerdict>,
+    pub node_id: String,
+    pub role: String,
+    pub uptime_seconds: u64,
+    pub version: String,
+    /// A [`Check`] for each name, in the server's order.
+    pub checks: Option<Map<String, Value>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Check {
+    pub status: String,
+    pub output: String,
+}
+
+impl Check {
+    /// An unknown status counts as `Ok`.
+    pub fn status(&self) -> Status {
+        [Status::Warn, Status::Fail]
+            .into_iter()
+            .find(|status| status_name(*status) == self.status)
+            .unwrap_or(Status::Ok)
+    }
+}
+
+pub(crate) fn status_name(status: Status) -> &'static str {
+    match status {
+        Status::Ok => "ok",
+        Status::Warn => "warn",
+        Status::Fail => "fail",
+    }
+}
+
+/// The verdict of any release.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum AnyVerdict {
+    Known(Verdict),
+    /// The verdict has a level or a guarantee that this release does not know.
+    Later {
+        writes: Option<bool>,
+    },
+}
+
+impl AnyVerdict {
+    pub fn known(&self) -> Option<&Verdict> {
+        if let AnyVerdict::Known(verdict) = self { Some(verdict) } else { None }
+    }
+
+    pub fn refuses_writes(&self) -> bool {
+        matches!(
+            self,
+            AnyVerdict::Known(Verdict { writes: false, .. }) | AnyVerdict::Later { writes: Some(false) }
+        )
+    }
+}
+
+/// The reply to `GET /v1/replication`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Replication {
+    pub role: String,
+    pub seq: String,
+    pub staleness_ms: Option<u64>,
+    pub primary: Option<Primary>,
+    pub replicas: Vec<Replica>,
+}
+
+/// The primary of a replica, and the state of the link to it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Primary {
+    pub url: String,
+    pub redis: Option<String>,
+    pub state: String,
+    pub detail: Option<String>,
+    pub heard_ms_ago: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Replica {
+    pub url: String,
+    pub redis: Option<String>,
+    pub seq: String,
+    pub lag: Lag,
+}
+
+/// What a node lacks. A lag is never a difference of LSNs, which have gaps.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Lag {
+    pub frames: u64,
+    pub bytes: u64,
+    pub ms: Option<u64>,
+}
+
+/// The reply to `POST /v1/promote`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Promotion {
+    pub role: String,
+    pub position: Option<String>,
+    pub handed_over: bool,
+    pub behind_ms: Option<u64>,
+}
+
+/// The reply to `GET /v1/api-keys`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ApiKeys {
+    pub keys: Vec<ApiKey>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ApiKey {
+    pub id: String,
+    pub name: String,
+    pub role: String,
+    pub prefix: String,
+    pub databases: Vec<u16>,
+    pub created_ms: u64,
+}
+
+/// The reply to `POST /v1/api-keys`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CreatedKey {
+    pub name: String,
+    pub role: String,
+    pub key: String,
+}
+
+/// The part of an error reply that the tools read. Routes that older clients know have `message` instead of `detail`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Problem {
+    pub code: String,
+    pub detail: Option<String>,
+    pub message: Option<String>,
+}
