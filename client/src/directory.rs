@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use hyper::Request;
+use hyper::{Request, header::HeaderValue};
 use serde::de::DeserializeOwned;
 use tokio::{
     sync::Notify,
@@ -21,6 +21,7 @@ use tokio::{
 use crate::{
     address::Address,
     error::{Error, ErrorKind, Result},
+    headers::MAP_ONLY,
     map::{Map, Replication, Status},
     node::Node,
     reply::Reply,
@@ -250,6 +251,7 @@ impl Directory {
     async fn get(&self, from: &Address, path: &'static str) -> Result<Reply> {
         let mut request = Request::new(Bytes::new());
         *request.uri_mut() = hyper::Uri::from_static(path);
+        request.headers_mut().insert(MAP_ONLY, HeaderValue::from_static("1"));
         let deadline = Instant::now() + NODE_DEADLINE;
         let reply = self.node(from).ask(request, deadline, deadline).await;
         reply.map_err(|error| error.with_kind(ErrorKind::Unavailable))

@@ -4,6 +4,8 @@ use hyper::header::HeaderName;
 
 /// `1`: the node must not forward the request.
 pub(crate) const NO_FORWARD: HeaderName = HeaderName::from_static("emberkeep-no-forward");
+/// `1`: the request is for the map, so a node outside a replica set refuses `/cluster/status`.
+pub(crate) const MAP_ONLY: HeaderName = HeaderName::from_static("emberkeep-map-only");
 /// The position of a write that the reply must include.
 pub(crate) const MIN_SEQ: HeaderName = HeaderName::from_static("emberkeep-min-seq");
 /// The position of a write in the log.

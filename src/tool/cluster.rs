@@ -1,24 +1,23 @@
 //! The requests of `cluster` to a running node: replica sets and their members.
 
-use std::fmt::Write;
-
 use emberkeep_client::Address;
 use hyper::Method;
-use serde::Deserialize;
-use serde_json::Value;
 
 use super::{
-    members::{change, members},
-    node::ask,
-    waiting::{operations, with_progress},
+    members::change,
+    node::{ask, read},
+    waiting::with_progress,
     zone_commands,
 };
-use crate::node::upgrade::{FORMAT_COLLECTIONS, describe_format};
 use crate::{
     config::units::show_bytes,
     node::{
         error::{Error, Result},
-        verdict::Verdict,
+        upgrade::{FORMAT_COLLECTIONS, describe_format},
+    },
+    reports::{
+        cluster::{Autoscale, Cluster, ListedNode, ListedSet, Member, SlotMove, Status},
+        node::{AnyVerdict, Lag},
     },
 };
 
@@ -28,128 +27,103 @@ use crate::{
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
 pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     let reply = ask(node, Method::GET, "/cluster/status", None)?;
+    let status: Status = read(node, reply.clone())?;
+    let set = &status.set;
     // A set of one node has no election.
-    let has_primary = !reply["primary"].is_null() || reply["nodes"].is_null();
-    let is_writable = has_primary && reply["writable"] != false && reply["verdict"]["writes"] != false;
+    let has_primary = set.primary.is_some() || set.nodes.is_none();
+    let is_writable = has_primary
+        && set.writable != Some(false)
+        && !status.verdict.as_ref().is_some_and(AnyVerdict::refuses_writes);
     if as_json {
         return Ok((format!("{reply:#}\n"), is_writable));
     }
-    if let Some(problem) = reply["problem"].as_str().filter(|_| reply["removed"] == true) {
+    if let Some(problem) = set.problem.as_ref().filter(|_| set.removed) {
         return Ok((format!("{problem}\n"), false));
     }
-    if reply["nodes"].is_null() {
-        return Ok((sets(&reply["cluster"]) + &summary(&reply, node), is_writable));
+    if set.nodes.is_none() {
+        let sets = sets(status.cluster.as_ref().unwrap_or(&Cluster::default()));
+        return Ok((sets + &summary(&status, node), is_writable));
     }
+    let mut out = members(&status);
+    if !has_primary {
+        let voters = Vec::from_iter(status.members().filter(|member| member.votes != Some(false)));
+        let answering = voters.iter().filter(|member| member.state != "silent").count();
+        let (of, needed) = (voters.len(), voters.len() / 2 + 1);
+        let what = if answering < needed { "NOTHING CAN BE WRITTEN" } else { "A PRIMARY IS BEING ELECTED" };
+        out += &format!("\n{what}: {answering} of {of} nodes answer, {needed} are needed\n");
+    } else if let Some(problem) = &set.problem {
+        out += &format!("\nWRITES DO NOT COMMIT: {problem}\n");
+    }
+    for table in [status.cluster.as_ref().map(sets), zone_commands::describe(&status)].into_iter().flatten() {
+        out += &format!("\n{table}");
+    }
+    out.extend(status.spares.iter().map(|spare| format!("spare: {spare} replaces a node that fails\n")));
+    Ok((out + &summary(&status, node), is_writable))
+}
+
+/// The table of the members, and their problems.
+fn members(status: &Status) -> String {
     let mut out = format!("{:<20}  {:<8}  {:<9}  {:<32}  behind\n", "name", "role", "state", "url");
-    for node in reply["nodes"].as_array().into_iter().flatten() {
-        let text = |name: &str| node[name].as_str().unwrap_or_default();
-        let lag = &node["lag"];
-        let behind = match (lag["frames"].as_u64(), lag["bytes"].as_u64(), lag["ms"].as_u64()) {
-            (Some(frames), Some(bytes), Some(ms)) => {
+    for Member { id, role, state, url, lag, .. } in status.members() {
+        let behind = match *lag {
+            Some(Lag { frames, bytes, ms: Some(ms) }) => {
                 let writes = if frames == 1 { "write" } else { "writes" };
                 format!("{frames} {writes}, {}, {ms} ms", show_bytes(bytes))
             }
             _ => "-".to_owned(),
         };
-        let (name, role, state, url) = (text("id"), text("role"), text("state"), text("url"));
-        writeln!(out, "{name:<20}  {role:<8}  {state:<9}  {url:<32}  {behind}")
-            .expect("writing to a string does not fail");
+        let url = url.as_deref().unwrap_or_default();
+        out += &format!("{id:<20}  {role:<8}  {state:<9}  {url:<32}  {behind}\n");
     }
-    for node in reply["nodes"].as_array().into_iter().flatten() {
-        if let (Some(name), Some(problem)) = (node["id"].as_str(), node["problem"].as_str()) {
-            writeln!(out, "{name}: {problem}").expect("writing to a string does not fail");
-        }
-    }
-    if let Some(problem) = reply["problem"].as_str().filter(|_| has_primary) {
-        writeln!(out, "\nWRITES DO NOT COMMIT: {problem}").expect("writing to a string does not fail");
-    }
-    if !has_primary {
-        let nodes: Vec<_> =
-            reply["nodes"].as_array().into_iter().flatten().filter(|node| node["votes"] != false).collect();
-        let answering = nodes.iter().filter(|node| node["state"] != "silent").count();
-        let (of, needed) = (nodes.len(), nodes.len() / 2 + 1);
-        let what = if answering < needed { "NOTHING CAN BE WRITTEN" } else { "A PRIMARY IS BEING ELECTED" };
-        writeln!(out, "\n{what}: {answering} of {of} nodes answer, {needed} are needed")
-            .expect("writing to a string does not fail");
-    }
-    if !reply["cluster"].is_null() {
-        out = out + "\n" + &sets(&reply["cluster"]);
-    }
-    if !reply["zones"].is_null() {
-        out = out + "\n" + &zone_commands::describe(&reply);
-    }
-    for spare in reply["spares"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        writeln!(out, "spare: {spare} replaces a node that fails")
-            .expect("writing to a string does not fail");
-    }
-    Ok((out + &summary(&reply, node), is_writable))
+    out.extend(
+        status.members().filter_map(|member| Some(format!("{}: {}\n", member.id, member.problem.as_ref()?))),
+    );
+    out
 }
 
 /// The verdict, and the format version of the set that has answered. Earlier releases may report neither.
-fn summary(status: &Value, node: &Address) -> String {
-    let verdict = Verdict::deserialize(&status["verdict"])
-        .map(|verdict| {
-            let commands = verdict.findings.iter().filter_map(|finding| {
-                let run = finding.run.as_ref()?.replace("THIS-NODE", &node.to_string());
-                Some(format!("next: {} {run}\n", finding.next.as_ref()?))
-            });
-            format!("verdict: {verdict}\n{}", commands.collect::<String>())
-        })
-        .unwrap_or_default();
-    let version = status["format_version"].as_u64().unwrap_or(1);
-    let autoscale = &status["autoscale"];
-    let mode = if autoscale["automatic"] == true { "" } else { " (advice only)" };
-    let size = autoscale["reason"]
-        .as_str()
-        .map(|reason| format!("wanted nodes: {}{mode}. {reason}\n", autoscale["wanted_nodes"]))
-        .unwrap_or_default();
-    let running = operations(status)
-        .iter()
-        .map(|running| format!("operation: {running}\n"))
-        .collect::<Vec<_>>()
-        .concat();
-    format!("{running}{size}{verdict}format {}\n", describe_format(version.try_into().unwrap_or(u16::MAX)))
+fn summary(status: &Status, node: &Address) -> String {
+    let mut out =
+        String::from_iter(status.operations().iter().map(|running| format!("operation: {running}\n")));
+    if let Some(Autoscale { automatic, wanted_nodes, reason, .. }) = &status.autoscale {
+        let mode = if *automatic { "" } else { " (advice only)" };
+        out += &format!("wanted nodes: {wanted_nodes}{mode}. {reason}\n");
+    }
+    if let Some(verdict) = status.verdict.as_ref().and_then(AnyVerdict::known) {
+        out += &format!("verdict: {verdict}\n");
+        out.extend(verdict.findings.iter().filter_map(|finding| {
+            let run = finding.run.as_ref()?.replace("THIS-NODE", &node.to_string());
+            Some(format!("next: {} {run}\n", finding.next.as_ref()?))
+        }));
+    }
+    format!("{out}format {}\n", describe_format(status.format_version.unwrap_or(1)))
 }
 
 /// The replica sets of a cluster, and the slots that are moving.
-fn sets(cluster: &Value) -> String {
+fn sets(cluster: &Cluster) -> String {
     let mut out = format!(
         "{:<4}  {:>6}  {:>5}  {:<16}  {:>9}  {:>8}  nodes, the primary first\n",
         "set", "weight", "slots", "copies of a key", "data", "reads/s"
     );
-    let line = |out: &mut String, text: std::fmt::Arguments<'_>| {
-        out.write_fmt(format_args!("{text}\n")).expect("writing to a string does not fail");
-    };
-    let all = |of: &Value, name: &str| of[name].as_array().cloned().unwrap_or_default();
-    for set in all(cluster, "sets") {
-        let (nodes, own) = (all(&set, "nodes"), if set["number"] == cluster["own"] { "*" } else { "" });
-        let url = |node: &Value| {
-            let silent = if node["state"] == "silent" { " (SILENT)" } else { "" };
-            format!("{}{silent}", node["url"].as_str().unwrap_or_default())
+    for ListedSet { number, weight, slots, nodes, .. } in &cluster.sets {
+        let url = |node: &ListedNode| {
+            let silent = if node.state.as_deref() == Some("silent") { " (SILENT)" } else { "" };
+            format!("{}{silent}", node.url)
         };
-        let urls: Vec<String> = nodes.iter().map(url).collect();
+        let urls = Vec::from_iter(nodes.iter().map(url)).join(" ");
         // All nodes of a set have the same data, and share the reads.
-        let data = nodes.iter().filter_map(|node| node["bytes"].as_u64()).max();
-        let data = data.map_or_else(|| "-".to_owned(), show_bytes);
-        let reads: u64 = nodes.iter().filter_map(|node| node["reads_per_second"].as_u64()).sum();
+        let data =
+            nodes.iter().filter_map(|node| node.bytes).max().map_or_else(|| "-".to_owned(), show_bytes);
+        let reads: u64 = nodes.iter().filter_map(|node| node.reads_per_second).sum();
         let copies = if nodes.len() > 1 { nodes.len().to_string() } else { "1: NO COPY".to_owned() };
-        let (number, weight, slots) = (&set["number"], set["weight"].to_string(), set["slots"].to_string());
-        let number = format!("{number}{own}");
-        line(
-            &mut out,
-            format_args!(
-                "{number:<4}  {weight:>6}  {slots:>5}  {copies:<16}  {data:>9}  {reads:>8}  {}",
-                urls.join(" ")
-            ),
-        );
+        let number = format!("{number}{}", if *number == cluster.own { "*" } else { "" });
+        out +=
+            &format!("{number:<4}  {weight:>6}  {slots:>5}  {copies:<16}  {data:>9}  {reads:>8}  {urls}\n");
     }
-    for listed in all(cluster, "moves") {
-        let (slots, from, to) = (&listed["slots"], &listed["from"], &listed["to"]);
-        line(&mut out, format_args!("moving {slots} slots from set {from} to set {to}"));
+    for SlotMove { from, to, slots } in &cluster.moves {
+        out += &format!("moving {slots} slots from set {from} to set {to}\n");
     }
-    if let Some(problem) = cluster["problem"].as_str() {
-        line(&mut out, format_args!("WARNING: {problem}"));
-    }
+    out.extend(cluster.problem.iter().map(|problem| format!("WARNING: {problem}\n")));
     out
 }
 
@@ -205,9 +179,9 @@ pub fn replace(node: &Address, name: &str, new: &Address) -> Result<String> {
 }
 
 /// Says whether a new member votes.
-fn vote_of(status: &Value, new: &Address) -> &'static str {
-    let is_remote = |member: &Value| member["url"] == *new.to_string() && member["votes"] == false;
-    if members(status).any(is_remote) { "follows without a vote" } else { "votes" }
+fn vote_of(status: &Status, new: &Address) -> &'static str {
+    let is_remote = |member: &Member| member.url == Some(new.to_string()) && member.votes == Some(false);
+    if status.members().any(is_remote) { "follows without a vote" } else { "votes" }
 }
 
 /// Makes the node of this name the primary.

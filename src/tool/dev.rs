@@ -18,14 +18,16 @@ use emberkeep_client::{Client, empty};
 use futures_util::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
-use serde_json::Value;
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{sleep, timeout},
 };
 
 use super::crash_test::server::{Server, peer_flags};
-use crate::node::error::{Code, Error, Result};
+use crate::{
+    node::error::{Code, Error, Result},
+    reports::cluster::Status,
+};
 
 /// Gives a node the process id of this command.
 const ENV_PARENT: &str = "EMBERKEEP_DEV_PARENT";
@@ -176,8 +178,8 @@ impl Platform<'_> {
     /// The directory of an earlier run may have more sets. Returns whether all were running.
     async fn start_listed_sets(&mut self) -> io::Result<bool> {
         let status = self.nodes[0].get("/cluster/status").await.unwrap_or_default();
-        let status: Value = serde_json::from_str(&status).unwrap_or_default();
-        match status["cluster"]["sets"].as_array().map_or(1, Vec::len) {
+        let status: Status = serde_json::from_str(&status).unwrap_or_default();
+        match status.cluster.map_or(1, |cluster| cluster.sets.len()) {
             sets if sets > self.options.sets_max.unwrap_or(self.options.sets) => Err(io::Error::other(
                 format!("its data is spread over {sets} sets, so allow as many with --sets or --autoscale"),
             )),

@@ -6,11 +6,13 @@ use emberkeep_client::{Address, Connection, http1::Reply};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::node::{
-    Status,
-    error::{Code, Error, Result},
-    finding::Severity,
-    verdict::Verdict,
+use crate::{
+    node::{
+        Status,
+        error::{Code, Error, Result},
+        finding::Severity,
+    },
+    reports::node::{AnyVerdict, Check, Health, Problem},
 };
 
 /// A server that does not reply for this long is not healthy.
@@ -22,7 +24,7 @@ pub(super) const ENCRYPTED: &[u8] = b"This port is encrypted";
 /// The health of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether it is healthy, or ready if that was requested.
+    /// Whether the server is healthy, or ready if that was requested.
     pub is_healthy: bool,
     /// Each check: name, result, and a sentence.
     pub checks: Vec<(String, Status, String)>,
@@ -78,7 +80,7 @@ impl Answer {
     }
 }
 
-/// `/readyz?verbose`: lines such as `[-]log stopped`.
+/// Reads the reply of `/readyz?verbose`: lines such as `[-]log stopped`.
 fn readiness(reply: &Reply) -> Answer {
     let body = String::from_utf8_lossy(&reply.body);
     let check = |line: &str| {
@@ -91,24 +93,22 @@ fn readiness(reply: &Reply) -> Answer {
     if checks.is_empty() { unknown(reply) } else { Answer { is_healthy: reply.status == 200, checks } }
 }
 
-/// `/health`: JSON. During the start it is an error with the code `recovering`.
+/// Reads the reply of `/health`. During the start that is an error with the code `recovering`.
 fn health(reply: &Reply) -> Answer {
-    let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
-    if body["code"] == Code::Recovering.as_str() {
-        let text = body["message"].as_str().unwrap_or_default().to_owned();
+    let problem: Problem = serde_json::from_slice(&reply.body).unwrap_or_default();
+    if problem.code == Code::Recovering.as_str() {
+        let text = problem.message.unwrap_or_default();
         return Answer { is_healthy: true, checks: vec![("loading".to_owned(), Status::Warn, text)] };
     }
-    let Some(checks) = body["checks"].as_object() else { return unknown(reply) };
+    let Ok(Health { checks: Some(checks), verdict, .. }) = serde_json::from_slice(&reply.body) else {
+        return unknown(reply);
+    };
     let check = |(name, check): (&String, &Value)| {
-        let status = match check["status"].as_str() {
-            Some("fail") => Status::Fail,
-            Some("warn") => Status::Warn,
-            _ => Status::Ok,
-        };
-        (name.clone(), status, check["output"].as_str().unwrap_or_default().to_owned())
+        let check = Check::deserialize(check).unwrap_or_default();
+        (name.clone(), check.status(), check.output)
     };
     // The exit code is about this node alone, so the verdict at most warns.
-    let verdict = Verdict::deserialize(&body["verdict"]).ok().map(|verdict| {
+    let verdict = verdict.as_ref().and_then(AnyVerdict::known).map(|verdict| {
         (
             "verdict".to_owned(),
             if verdict.level < Severity::Warn { Status::Ok } else { Status::Warn },

@@ -4,10 +4,13 @@ use std::fmt::Write;
 
 use emberkeep_client::Address;
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::node::ask;
-use crate::node::error::{Error, Result};
+use super::node::{ask, read};
+use crate::{
+    node::error::{Error, Result},
+    reports::node::{ApiKey, ApiKeys, CreatedKey},
+};
 
 const TARGET: &str = "/v1/api-keys";
 
@@ -17,8 +20,8 @@ const TARGET: &str = "/v1/api-keys";
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
 pub fn add(node: &Address, name: &str, role: &str, prefix: &str, databases: &[u16]) -> Result<String> {
     let wanted = json!({ "name": name, "role": role, "prefix": prefix, "databases": databases });
-    let reply = ask(node, Method::POST, TARGET, Some(&wanted))?;
-    Ok(format!("{}\n", reply["key"].as_str().unwrap_or_default()))
+    let created: CreatedKey = read(node, ask(node, Method::POST, TARGET, Some(&wanted))?)?;
+    Ok(format!("{}\n", created.key))
 }
 
 /// The keys as a table or as JSON.
@@ -30,25 +33,22 @@ pub fn list(node: &Address, as_json: bool) -> Result<String> {
     if as_json {
         return Ok(format!("{reply:#}\n"));
     }
-    let keys = reply["keys"].as_array().cloned().unwrap_or_default();
+    let ApiKeys { keys } = read(node, reply)?;
     if keys.is_empty() {
         return Ok("there are no keys\n".to_owned());
     }
     let mut out = format!("{:<24}  {:<8}  {:<5}  for\n", "name", "id", "role");
-    for key in keys {
-        let text = |name: &str| key[name].as_str().unwrap_or_default().to_owned();
-        let databases: Vec<String> =
-            key["databases"].as_array().into_iter().flatten().map(Value::to_string).collect();
+    for ApiKey { id, name, role, prefix, databases, .. } in keys {
+        let databases = Vec::from_iter(databases.iter().map(u16::to_string));
         let mut part = Vec::new();
-        if !text("prefix").is_empty() {
-            part.push(format!("names that begin with {}", text("prefix")));
+        if !prefix.is_empty() {
+            part.push(format!("names that begin with {prefix}"));
         }
         if !databases.is_empty() {
             part.push(format!("databases {}", databases.join(",")));
         }
         let part = if part.is_empty() { "everything".to_owned() } else { part.join(", ") };
-        writeln!(out, "{:<24}  {:<8}  {:<5}  {part}", text("name"), text("id"), text("role"))
-            .expect("writing to a string does not fail");
+        writeln!(out, "{name:<24}  {id:<8}  {role:<5}  {part}").expect("writing to a string does not fail");
     }
     Ok(out)
 }

@@ -15,10 +15,13 @@ use hyper::Method;
 use serde_json::Value;
 
 use super::{
-    node::{ask, ask_retryable},
+    node::{ask_retryable, ask_status, read},
     waiting::show_until,
 };
-use crate::node::error::{Code, Error, Result};
+use crate::{
+    node::error::{Code, Error, Result},
+    reports::cluster::{Member, Status},
+};
 
 /// A frozen node keeps its connections open, so the next one is asked after this time.
 const STATUS_MAX: Duration = Duration::from_secs(5);
@@ -30,23 +33,23 @@ const FAILOVER_MAX: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// `Io` if no primary answers; `InvalidArgument` with its reply if it refuses or undoes the change.
-pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -> Result<Value> {
-    let status = ask(node, Method::GET, "/cluster/status", None)?;
+pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -> Result<Status> {
+    let status = ask_status(node)?;
     let mut set = Set { node: node.clone(), status, served_at: Instant::now() };
     // The new node may have the same name.
-    let is_old = |member: &&Value| old.is_some_and(|old| member["id"] == old || member["uid"] == old);
-    let uid = match members(&set.status).filter(is_old).collect::<Vec<_>>()[..] {
-        [member] => member["uid"].as_str().map(str::to_owned),
+    let is_old = |member: &&Member| old.is_some_and(|old| member.id == old || has_uid(member, old));
+    let uid = match set.status.members().filter(is_old).collect::<Vec<_>>()[..] {
+        [member] => member.uid.clone(),
         _ => None,
     };
-    let (mut old, had_primary) = (old, !set.status["primary"].is_null());
+    let (mut old, had_primary) = (old, set.status.set.primary.is_some());
     while let Some(request) = request(new, old) {
-        let term = set.status["term"].clone();
+        let term = set.status.set.term;
         let (reply, has_primary) = (set.send(request), set.refresh());
         let Err(error) = reply else { break };
-        let has_failed_over = !has_primary || set.status["term"] != term;
+        let has_failed_over = !has_primary || set.status.set.term != term;
         let has_left = |set: &Set| {
-            uid.as_ref().is_some_and(|uid| members(&set.status).all(|member| member["uid"] != *uid))
+            uid.as_ref().is_some_and(|uid| set.status.members().all(|member| !has_uid(member, uid)))
         };
         // The status also shows an uncommitted removal, but the primary refuses a repeated one only after the commit.
         if new.is_none() && error.code() == Code::InvalidArgument && !has_failed_over && has_left(&set) {
@@ -77,7 +80,7 @@ fn request(new: Option<&Address>, old: Option<&str>) -> Option<(Method, String)>
 struct Set {
     /// The member that has reported `status`.
     node: Address,
-    status: Value,
+    status: Status,
     /// When a primary was last known to work on the request.
     served_at: Instant,
 }
@@ -85,30 +88,30 @@ struct Set {
 impl Set {
     /// Sends a request, and shows the progress until the reply or a failover.
     fn send(&mut self, (method, target): (Method, String)) -> Result<Value> {
-        let (node, term) = (self.node.clone(), self.status["term"].clone());
+        let (node, term) = (self.node.clone(), self.status.set.term);
         let reply = ask_in_background(&node, method, target);
-        let status = || {
-            (self.refresh() && self.node == node && self.status["term"] == term).then(|| {
+        let operations = || {
+            (self.refresh() && self.node == node && self.status.set.term == term).then(|| {
                 self.served_at = Instant::now();
-                self.status.clone()
+                self.status.operations().to_vec()
             })
         };
-        show_until(&reply, status)
+        show_until(&reply, operations)
             .unwrap_or_else(|| Err(Error::new(Code::OutcomeUnknown, "the primary has not replied")))
     }
 
     /// Reads the status from the first member that knows a primary. False: none does.
     fn refresh(&mut self) -> bool {
-        let others = members(&self.status).filter_map(|member| member["url"].as_str()?.parse().ok());
+        let others = self.status.members().filter_map(|member| member.url.as_ref()?.parse().ok());
         // The API key must not leave TLS.
         let others =
             others.filter(|at: &Address| *at != self.node && at.is_encrypted() >= self.node.is_encrypted());
         // Behind a port mapping, another server may have the address of a member.
-        let is_known = |member: &Value| members(&self.status).any(|known| known["uid"] == member["uid"]);
+        let is_known = |member: &Member| self.status.members().any(|known| known.uid == member.uid);
         let found = [self.node.clone()].into_iter().chain(others).find_map(|node| {
             let reply = ask_in_background(&node, Method::GET, "/cluster/status".to_owned());
-            let status = reply.recv_timeout(STATUS_MAX).ok()?.ok()?;
-            (!status["primary"].is_null() && members(&status).any(is_known)).then_some((node, status))
+            let status: Status = read(&node, reply.recv_timeout(STATUS_MAX).ok()?.ok()?).ok()?;
+            (status.set.primary.is_some() && status.members().any(is_known)).then_some((node, status))
         });
         found.map(|found| (self.node, self.status) = found).is_some()
     }
@@ -126,10 +129,12 @@ impl Set {
 
     /// The failover may have elected the member that is to leave. If it keeps the lead, the next request reports that.
     fn move_lead_from(&mut self, uid: &str) {
-        let leads = members(&self.status).any(|member| member["uid"] == uid && member["role"] == "primary");
-        let able =
-            members(&self.status).filter(|member| leads && member["uid"] != uid && member["votes"] == true);
-        let able: Vec<String> = able.filter_map(|member| member["uid"].as_str().map(str::to_owned)).collect();
+        let leads = self.status.members().any(|member| has_uid(member, uid) && member.role == "primary");
+        let able = self
+            .status
+            .members()
+            .filter(|member| leads && !has_uid(member, uid) && member.votes == Some(true));
+        let able: Vec<String> = able.filter_map(|member| member.uid.clone()).collect();
         for next in able {
             let sent = self.send((Method::POST, format!("/cluster/primary?name={next}")));
             if !sent.is_err_and(|error| error.code() == Code::InvalidArgument) {
@@ -139,8 +144,8 @@ impl Set {
     }
 }
 
-pub(super) fn members(status: &Value) -> impl Iterator<Item = &Value> {
-    status["nodes"].as_array().into_iter().flatten()
+fn has_uid(member: &Member, uid: &str) -> bool {
+    member.uid.as_deref() == Some(uid)
 }
 
 /// The thread is not joined, because its request may hang.

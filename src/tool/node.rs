@@ -5,6 +5,7 @@ use std::fmt::Write;
 use emberkeep_client::{Address, Client, empty, full};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, header};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::import::{address::Address as RedisAddress, connection::Connection};
@@ -12,6 +13,10 @@ use crate::{
     config::units::{show_bytes, show_span},
     name,
     node::error::{Code, Error, Result},
+    reports::{
+        cluster::Status,
+        node::{Lag, Problem, Promotion, Replication},
+    },
 };
 
 /// The longest reply that is read.
@@ -22,10 +27,10 @@ const REPLY_LEN_MAX: usize = 16 << 20;
 /// # Errors
 /// `Io` if it does not answer; `InvalidArgument` with its reply if it refuses.
 pub fn promote(node: &Address) -> Result<String> {
-    let reply = ask(node, Method::POST, "/v1/promote", None)?;
-    let position = reply["position"].as_str().unwrap_or("unknown");
-    let lost = match (reply["handed_over"].as_bool(), reply["behind_ms"].as_u64()) {
-        (Some(true), _) => "The old primary has handed over: nothing is lost.".to_owned(),
+    let reply: Promotion = ask_for(node, Method::POST, "/v1/promote")?;
+    let position = reply.position.as_deref().unwrap_or("unknown");
+    let lost = match (reply.handed_over, reply.behind_ms) {
+        (true, _) => "The old primary has handed over: nothing is lost.".to_owned(),
         (_, Some(behind)) => format!(
             "The old primary has not handed over. If it runs, stop it: otherwise two servers accept writes.\nThis \
              node had all its data {} ago: writes that it accepted after that are missing here.",
@@ -68,28 +73,39 @@ pub fn replication(node: &Address, as_json: bool) -> Result<String> {
     if as_json {
         return Ok(format!("{reply:#}\n"));
     }
-    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let lag = |value: &Value| {
-        let number = |name: &str| value[name].as_u64().unwrap_or(0);
-        let time = value["ms"].as_u64().map_or_else(String::new, |ms| format!(", {ms} ms"));
-        format!("behind by {} frames, {}{time}", number("frames"), show_bytes(number("bytes")))
-    };
-    let mut out = format!("{node}  {}, lsn {}\n", text(&reply["role"]), text(&reply["seq"]));
+    let Replication { role, seq, staleness_ms, primary, replicas } = read(node, reply)?;
+    let mut out = format!("{node}  {role}, lsn {seq}\n");
     let mut line = |what: String| writeln!(out, "  {what}").expect("writing to a string does not fail");
-    if let primary @ Value::Object(_) = &reply["primary"] {
-        let detail = primary["detail"].as_str().map_or_else(String::new, |detail| format!(": {detail}"));
-        let age = reply["staleness_ms"].as_u64();
-        let age = age.map_or_else(|| "can be of any age".to_owned(), |ms| format!("is at most {ms} ms old"));
-        line(format!("{} {}{detail}; data {age}", text(&primary["state"]), text(&primary["url"])));
+    if let Some(primary) = primary {
+        let detail = primary.detail.map_or_else(String::new, |detail| format!(": {detail}"));
+        let age = staleness_ms
+            .map_or_else(|| "can be of any age".to_owned(), |ms| format!("is at most {ms} ms old"));
+        line(format!("{} {}{detail}; data {age}", primary.state, primary.url));
     }
-    let replicas = reply["replicas"].as_array().cloned().unwrap_or_default();
     for replica in &replicas {
-        line(format!("replica {}  {}", text(&replica["url"]), lag(&replica["lag"])));
+        let Lag { frames, bytes, ms } = replica.lag;
+        let time = ms.map_or_else(String::new, |ms| format!(", {ms} ms"));
+        line(format!("replica {}  behind by {frames} frames, {}{time}", replica.url, show_bytes(bytes)));
     }
     if replicas.is_empty() {
         line("no replica is connected".to_owned());
     }
     Ok(out)
+}
+
+pub(super) fn ask_status(node: &Address) -> Result<Status> {
+    ask_for(node, Method::GET, "/cluster/status")
+}
+
+/// As [`ask`], for a request without a body whose reply has a type.
+pub(super) fn ask_for<T: DeserializeOwned>(node: &Address, method: Method, target: &str) -> Result<T> {
+    read(node, ask(node, method, target, None)?)
+}
+
+/// Gives the reply of a node its type.
+pub(super) fn read<T: DeserializeOwned>(node: &Address, reply: Value) -> Result<T> {
+    serde_json::from_value(reply)
+        .map_err(|e| Error::new(Code::Io, format!("cannot read the reply of {node}: {e}")))
 }
 
 /// Sends a request to a node, with the key from the environment. Returns the reply.
@@ -135,11 +151,11 @@ pub(super) fn ask_retryable(
         if status.is_success() {
             return Ok(reply);
         }
-        // Routes that older clients know have their errors in `message`.
-        let detail = reply["detail"].as_str().or(reply["message"].as_str());
-        let detail = detail.map_or_else(|| format!("it answered with status {status}"), str::to_owned);
+        let problem: Problem = serde_json::from_value(reply).unwrap_or_default();
+        let detail =
+            problem.detail.or(problem.message).unwrap_or_else(|| format!("it answered with status {status}"));
         let code =
-            [Code::OutcomeUnknown, Code::ReadOnly].into_iter().find(|code| reply["code"] == code.as_str());
+            [Code::OutcomeUnknown, Code::ReadOnly].into_iter().find(|code| problem.code == code.as_str());
         Err(Error::new(code.unwrap_or(Code::InvalidArgument), format!("{node}: {detail}")))
     })
 }

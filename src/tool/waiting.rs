@@ -8,11 +8,8 @@ use std::{
 };
 
 use emberkeep_client::Address;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::Value;
 
-use super::{node::ask, progress::say};
+use super::{node::ask_status, progress::say};
 use crate::{config::units::show_bytes, node::operations::Operation};
 
 /// How often a waiting tool reads and shows the status.
@@ -32,32 +29,30 @@ impl fmt::Display for Operation {
     }
 }
 
-/// The operations in a reply of `/cluster/status`. Earlier releases list none.
-pub(super) fn operations(status: &Value) -> Vec<Operation> {
-    Vec::deserialize(&status["operations"]).unwrap_or_default()
-}
-
 /// Runs `wait`, and meanwhile prints the operations that `node` knows on stderr.
 pub(super) fn with_progress<T>(node: &Address, wait: impl FnOnce() -> T) -> T {
     let (node, (end, ended)) = (node.clone(), mpsc::channel());
-    let status = move || Some(ask(&node, Method::GET, "/cluster/status", None).unwrap_or_default());
+    let operations = move || Some(ask_status(&node).unwrap_or_default().operations().to_vec());
     // The thread is not joined, because its request may hang.
-    thread::spawn(move || show_until(&ended, status));
+    thread::spawn(move || show_until(&ended, operations));
     let outcome = wait();
     end.send(()).ok();
     outcome
 }
 
-/// Prints the operations of each `status` on stderr until the outcome arrives. `None`: `status` has given up before that.
-pub(super) fn show_until<T>(outcome: &Receiver<T>, mut status: impl FnMut() -> Option<Value>) -> Option<T> {
+/// Prints the running `operations` on stderr until the outcome arrives. `None`: `operations` has given up before that.
+pub(super) fn show_until<T>(
+    outcome: &Receiver<T>,
+    mut operations: impl FnMut() -> Option<Vec<Operation>>,
+) -> Option<T> {
     loop {
         if let Ok(outcome) = outcome.recv_timeout(SHOW_EVERY) {
             return Some(outcome);
         }
-        let status = status();
+        let running = operations();
         if let Ok(outcome) = outcome.try_recv() {
             return Some(outcome);
         }
-        operations(&status?).iter().for_each(say);
+        running?.iter().for_each(say);
     }
 }

@@ -5,13 +5,12 @@ use std::{collections::BTreeMap, thread, time::Duration};
 use emberkeep_client::Address;
 use emberkeep_storage::UnixMillis;
 use hyper::Method;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    node::ask,
+    node::{ask_for, ask_status},
     progress::say,
-    waiting::{operations, with_progress},
+    waiting::with_progress,
 };
 use crate::{
     config::units::show_bytes,
@@ -21,6 +20,7 @@ use crate::{
         operations::Kind,
     },
     placement::zone_policy::ZonePolicy,
+    reports::cluster::{ListedNode, Member, Recovery, Seat, SeatLag, SetReport, Status, Zones},
 };
 
 const POLL: Duration = Duration::from_millis(200);
@@ -31,18 +31,23 @@ const STALLED_AFTER: Duration = Duration::from_secs(90);
 const UNDONE_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) fn show(node: &Address) -> Result<String> {
-    let zones = describe(&ask(node, Method::GET, "/cluster/status", None)?);
-    Ok(if zones.is_empty() { "no node has a zone: start them with --zone\n".to_owned() } else { zones })
+    Ok(describe(&ask_status(node)?)
+        .unwrap_or_else(|| "no node has a zone: start them with --zone\n".to_owned()))
 }
 
 pub(crate) fn set(node: &Address, primary: Option<&str>, voting: &[String]) -> Result<String> {
     let voting = (!voting.is_empty()).then(|| format!("voting={}", voting.join(",")));
     let query = Vec::from_iter(primary.map(|zone| format!("primary={zone}")).into_iter().chain(voting));
-    until_followed(node, &ask(node, Method::POST, &format!("/cluster/zones?{}", query.join("&")), None)?)
+    change(node, &format!("/cluster/zones?{}", query.join("&")))
 }
 
 pub(crate) fn switch(node: &Address, zone: &str) -> Result<String> {
-    until_followed(node, &ask(node, Method::POST, &format!("/cluster/switch?zone={zone}"), None)?)
+    change(node, &format!("/cluster/switch?zone={zone}"))
+}
+
+fn change(node: &Address, target: &str) -> Result<String> {
+    let stored: Zones = ask_for(node, Method::POST, target)?;
+    with_progress(node, || until_followed(node, &stored.policy, &Recovery::default()))
 }
 
 pub(crate) fn recover(
@@ -54,16 +59,17 @@ pub(crate) fn recover(
     let target = format!(
         "/cluster/recover?zone={zone}&accept_data_loss={accepts_loss}&allow_missing={allows_missing}"
     );
-    let mut reply = with_progress(node, || ask(node, Method::POST, &target, None))?;
-    let kept: String = all(&reply["sets"]).map(describe_remains).collect();
+    let recovery: Recovery = with_progress(node, || ask_for(node, Method::POST, &target))?;
+    let kept: String = recovery.sets.iter().map(describe_remains).collect();
     if !accepts_loss {
         return Ok(
             kept + "Nothing was changed. To continue from these writes, and lose later ones, add --accept-data-loss\n"
         );
     }
-    reply["primary"] = zone.into();
+    let wanted =
+        ZonePolicy { revision: recovery.revision, primary: Some(zone.to_owned()), ..ZonePolicy::default() };
     let warning = "Keep clients away from the other nodes: they take writes until they reach this zone.";
-    match until_followed(node, &reply) {
+    match with_progress(node, || until_followed(node, &wanted, &recovery)) {
         Ok(zones) => Ok(format!("{kept}{zones}Zone {zone} takes writes now. {warning}\n")),
         Err(error) => {
             Err(Error::new(error.code(), format!("{}\nThe plan was:\n{kept}{warning}", error.detail())))
@@ -71,64 +77,53 @@ pub(crate) fn recover(
     }
 }
 
-fn describe_remains(set: &Value) -> String {
-    let problem = set["problem"].as_str();
-    let (Some(source), Some(lsn), Some(at)) =
-        (set["source"].as_str(), set["last_seq"].as_str(), set["last_write_ms"].as_u64())
-    else {
+fn describe_remains(report: &SetReport) -> String {
+    let SetReport { set, members, answering, last_contact_age_ms: contact, .. } = report;
+    let problem = report.problem.as_deref();
+    let (Some(source), Some(lsn), Some(at)) = (&report.source, &report.last_seq, report.last_write_ms) else {
+        let problem = problem.unwrap_or_default();
         return format!(
-            "set {}: LOST, because {}; after a recovery, remove it with `cluster forget`\n",
-            set["set"],
-            problem.unwrap_or_default()
+            "set {set}: LOST, because {problem}; after a recovery, remove it with `cluster forget`\n"
         );
     };
-    let contact = set["last_contact_age_ms"].as_u64();
     format!(
-        "set {}: {} of {} members answer; last write at {} on {source}, lsn {lsn}; last contact with a primary {}{}\n",
-        set["set"],
-        set["answering"],
-        set["members"],
+        "set {set}: {answering} of {members} members answer; last write at {} on {source}, lsn {lsn}; last contact with a primary {}{}\n",
         date::time(UnixMillis(at)),
         contact.map_or_else(|| "before their restart".to_owned(), |ms| format!("{} s ago", ms / 1000)),
         problem.map(|problem| format!("; WARNING: {problem}")).unwrap_or_default(),
     )
 }
 
-/// Waits for the policy in the reply to a command.
-fn until_followed(node: &Address, reply: &Value) -> Result<String> {
-    with_progress(node, || poll(node, reply))
-}
-
-fn poll(node: &Address, reply: &Value) -> Result<String> {
-    let lost: Vec<_> = all(&reply["sets"])
-        .filter(|set| set["source"].is_null())
-        .map(|set| format!("set {}:", set["set"]))
-        .collect();
+/// Waits until all sets follow the policy, except those that the recovery has lost.
+fn until_followed(node: &Address, wanted: &ZonePolicy, recovery: &Recovery) -> Result<String> {
+    let lost = Vec::from_iter(
+        recovery.sets.iter().filter(|set| set.source.is_none()).map(|set| Zones::label(set.set)),
+    );
     let (mut reason, mut since, mut recovering_at) = (String::new(), Instant::now(), Instant::now());
     let mut said_at = Instant::now();
     while since.elapsed() < STALLED_AFTER {
-        let status = ask(node, Method::GET, "/cluster/status", None);
-        let running = status.as_ref().map(operations).unwrap_or_default();
+        let status = ask_status(node);
+        let running = status.as_ref().map(Status::operations).unwrap_or_default();
         if running.iter().any(|operation| operation.kind == Kind::Copy && !operation.stalled) {
             since = Instant::now();
         }
         // Release 0.2.0 lists no operations.
-        if !status.as_ref().is_ok_and(|status| status["operations"].is_array())
+        if !status.as_ref().is_ok_and(|status| status.operations.is_some())
             || running.iter().any(|operation| matches!(operation.kind, Kind::Recovery | Kind::Copy))
         {
             recovering_at = Instant::now();
         }
         let now = match &status {
-            Ok(status) if status["zones"]["revision"].as_u64() >= reply["revision"].as_u64() => {
-                check_not_replaced(reply, &status["zones"])?;
-                let mut pending = texts(&status["zones"]["pending"])
-                    .filter(|why| !lost.iter().any(|set| why.starts_with(set)));
-                let Some(why) = pending.next().or_else(|| uninvited(reply, status)) else {
-                    return Ok(describe(status));
+            Ok(status @ Status { zones: Some(zones), .. }) if zones.policy.revision >= wanted.revision => {
+                check_not_replaced(wanted, &zones.policy, recovery)?;
+                let pending =
+                    zones.pending.iter().find(|why| !lost.iter().any(|label| why.starts_with(label)));
+                let Some(why) = pending.cloned().or_else(|| uninvited(recovery, status)) else {
+                    return Ok(describe(status).unwrap_or_default());
                 };
                 why
             }
-            Ok(_) if reply["recovered"] == true && recovering_at.elapsed() > UNDONE_AFTER => {
+            Ok(_) if recovery.recovered && recovering_at.elapsed() > UNDONE_AFTER => {
                 let what = "has stayed in its old set, because the recovery was interrupted or the other site is back: \
                             see `cluster status`";
                 return Err(Error::new(Code::Behind, format!("{node} {what}")));
@@ -153,79 +148,60 @@ fn poll(node: &Address, reply: &Value) -> Result<String> {
 }
 
 /// A later command with the same setting does no harm.
-fn check_not_replaced(wanted: &Value, zones: &Value) -> Result<()> {
-    let (asked, stored) = (policy(wanted), policy(zones));
-    if asked.primary == stored.primary && (asked.voting == stored.voting || wanted["recovered"] == true) {
+fn check_not_replaced(wanted: &ZonePolicy, stored: &ZonePolicy, recovery: &Recovery) -> Result<()> {
+    if wanted.primary == stored.primary && (wanted.voting == stored.voting || recovery.recovered) {
         return Ok(());
     }
     Err(Error::new(Code::Behind, format!("a later command has replaced the setting with this one: {stored}")))
 }
 
-fn policy(zones: &Value) -> ZonePolicy {
-    ZonePolicy {
-        revision: zones["revision"].as_u64().unwrap_or_default(),
-        primary: zones["primary"].as_str().map(str::to_owned),
-        voting: texts(&zones["voting"]).collect(),
-    }
-}
-
 /// The founder of a recovered set is its only member at first.
-fn uninvited(reply: &Value, status: &Value) -> Option<String> {
-    sets(status).find_map(|(number, set)| {
+fn uninvited(recovery: &Recovery, status: &Status) -> Option<String> {
+    seats(status).into_iter().find_map(|(number, seats)| {
         let planned =
-            all(&reply["sets"]).find(|planned| planned["set"] == number && !planned["source"].is_null())?;
-        let voters = all(&set["nodes"]).filter(|node| node["votes"] == true).count() as u64;
-        (voters < planned["answering"].as_u64()?).then(|| format!("set {number}: not all survivors vote yet"))
+            recovery.sets.iter().find(|planned| planned.set == number && planned.source.is_some())?;
+        let voters = seats.iter().filter(|(_, seat)| seat.votes).count();
+        (voters < planned.answering).then(|| format!("set {number}: not all survivors vote yet"))
     })
 }
 
-/// The sets in a reply of `/cluster/status`, with their numbers.
-fn sets(status: &Value) -> impl Iterator<Item = (u64, &Value)> {
-    let only = status["cluster"].is_null().then_some(status);
-    all(&status["cluster"]["sets"]).chain(only).map(|set| (set["number"].as_u64().unwrap_or(1), set))
+/// The number of each set, with the name and the seat of each of its nodes.
+fn seats(status: &Status) -> Vec<(u16, Vec<(String, Seat)>)> {
+    let listed = |node: &ListedNode| (node.url.clone(), node.seat.clone().unwrap_or_default());
+    let member = |member: &Member| {
+        let lag = member.lag.and_then(|lag| Some(SeatLag { ms: lag.ms?, bytes: lag.bytes }));
+        (member.id.clone(), Seat { zone: member.zone.clone(), votes: member.votes == Some(true), lag })
+    };
+    match &status.cluster {
+        Some(cluster) => {
+            cluster.sets.iter().map(|set| (set.number, set.nodes.iter().map(listed).collect())).collect()
+        }
+        None => vec![(1, status.members().map(member).collect())],
+    }
 }
 
-/// The zones in a reply of `/cluster/status`. Empty if there are none.
-pub(super) fn describe(status: &Value) -> String {
-    let zones = &status["zones"];
-    if zones["revision"].is_null() {
-        return String::new();
-    }
-    let mut rows = BTreeMap::<(&str, u64), Vec<&Value>>::new();
-    for (number, set) in sets(status) {
-        for node in all(&set["nodes"]) {
-            rows.entry((node["zone"].as_str().unwrap_or("-"), number)).or_default().push(node);
+/// The table of the zones, if there are any.
+pub(super) fn describe(status: &Status) -> Option<String> {
+    let Zones { policy, pending } = status.zones.as_ref()?;
+    let mut rows = BTreeMap::<(String, u16), Vec<(String, Seat)>>::new();
+    for (number, seats) in seats(status) {
+        for (name, seat) in seats {
+            rows.entry((seat.zone.as_deref().unwrap_or("-").to_owned(), number))
+                .or_default()
+                .push((name, seat));
         }
     }
-    let row = |((zone, set), nodes): ((&str, u64), Vec<&Value>)| {
-        let votes =
-            format!("{} of {}", nodes.iter().filter(|node| node["votes"] == true).count(), nodes.len());
-        let lag = nodes
-            .iter()
-            .filter_map(|node| node["lag"]["ms"].as_u64().zip(node["lag"]["bytes"].as_u64()))
-            .min();
-        let lag = lag.map_or_else(
+    let mut out = format!("{:<16}  {:<4}  {:<7}  {:<20}  nodes\n", "zone", "set", "votes", "behind");
+    for ((zone, set), nodes) in rows {
+        let (names, seats): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
+        let votes = format!("{} of {}", seats.iter().filter(|seat| seat.votes).count(), seats.len());
+        let lag = seats.iter().filter_map(|seat| seat.lag).min().map_or_else(
             || "-".to_owned(),
-            |(ms, bytes)| format!("{:.2} s, {}", ms as f64 / 1e3, show_bytes(bytes)),
+            |SeatLag { ms, bytes }| format!("{:.2} s, {}", ms as f64 / 1e3, show_bytes(bytes)),
         );
-        let names: Vec<_> =
-            nodes.iter().filter_map(|node| node["id"].as_str().or(node["url"].as_str())).collect();
-        format!("{zone:<16}  {set:<4}  {votes:<7}  {lag:<20}  {}\n", names.join(" "))
-    };
-    let head = format!("{:<16}  {:<4}  {:<7}  {:<20}  nodes\n", "zone", "set", "votes", "behind");
-    let pending = texts(&zones["pending"]).map(|why| format!("not followed yet by {why}\n"));
-    [head]
-        .into_iter()
-        .chain(rows.into_iter().map(row))
-        .chain([format!("{}\n", policy(zones))])
-        .chain(pending)
-        .collect()
-}
-
-fn all(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
-}
-
-fn texts(array: &Value) -> impl Iterator<Item = String> {
-    all(array).filter_map(Value::as_str).map(str::to_owned)
+        out += &format!("{zone:<16}  {set:<4}  {votes:<7}  {lag:<20}  {}\n", names.join(" "));
+    }
+    out += &format!("{policy}\n");
+    out.extend(pending.iter().map(|why| format!("not followed yet by {why}\n")));
+    Some(out)
 }

@@ -119,6 +119,8 @@ fn a_single_node_has_a_status_its_name_and_its_advertised_redis_port() {
         "{status}"
     );
     assert_eq!(server.request("GET", "/cluster/status", b"").status, 409, "the Rust client relies on it");
+    let explicit = [("accept", "*/*"), ("emberkeep-map-only", "1")];
+    assert_eq!(server.ask("GET", "/cluster/status", &explicit, b"").unwrap().status, 409);
     let nodes = server.connect().say("CLUSTER NODES").text();
     assert!(nodes.contains(" ::1:7000@7000 myself,master"), "{nodes}");
 }

@@ -6,7 +6,7 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     http::{
@@ -19,9 +19,10 @@ use crate::{
         error::Error,
         text::percent_decoded,
     },
+    reports::node::{ApiKey, ApiKeys, CreatedKey},
 };
 
-/// Far more than a name and a prefix need.
+/// The longest body, which is far more than a name and a prefix need.
 const BODY_MAX: u64 = 16 << 10;
 
 /// The body of `POST`.
@@ -37,8 +38,8 @@ struct Wanted {
 }
 
 pub(crate) async fn list(State(app): Shared) -> Result<Response> {
-    let keys: Vec<Value> = app.node.list_keys()?.iter().map(key_json).collect();
-    Ok(json_reply(json!({ "keys": keys })))
+    let keys = app.node.list_keys()?.iter().map(describe).collect();
+    Ok(json_reply(json!(ApiKeys { keys })))
 }
 
 pub(crate) async fn add(State(app): Shared, by: Extension<Pass>, request: Request) -> Result<Response> {
@@ -54,7 +55,7 @@ pub(crate) async fn add(State(app): Shared, by: Extension<Pass>, request: Reques
     let new = NewKey { name: name.clone(), right, prefix: prefix.into_bytes(), databases };
     let (key, barrier) = app.node.add_key(new, &by.grant().name)?;
     share(&app, &barrier).await?;
-    let mut response = json_reply(json!({ "name": name, "role": role, "key": key }));
+    let mut response = json_reply(json!(CreatedKey { name, role, key }));
     *response.status_mut() = StatusCode::CREATED;
     response.extensions_mut().insert(barrier);
     Ok(response)
@@ -80,14 +81,14 @@ async fn share(app: &App, barrier: &AckBarrier) -> Result<()> {
     Ok(())
 }
 
-fn key_json(key: &KeyInfo) -> Value {
+fn describe(key: &KeyInfo) -> ApiKey {
     let Grant { name, right, prefix, databases } = &key.grant;
-    json!({
-        "id": key.id,
-        "name": name,
-        "role": right.name(),
-        "prefix": String::from_utf8_lossy(prefix),
-        "databases": databases,
-        "created_ms": key.created_ms,
-    })
+    ApiKey {
+        id: key.id.clone(),
+        name: name.clone(),
+        role: right.name().to_owned(),
+        prefix: String::from_utf8_lossy(prefix).into_owned(),
+        databases: databases.clone(),
+        created_ms: key.created_ms,
+    }
 }

@@ -7,7 +7,7 @@ use axum::{
     response::Response,
 };
 use emberkeep_client::Address;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     cluster::{Cluster, Hint},
@@ -21,53 +21,68 @@ use crate::{
         upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
     },
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
+    reports::cluster::{self as report, Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
 };
 
+/// The zones of each set, by its number.
+type SetZones = BTreeMap<u16, ZoneState>;
+
 /// The cluster as this node knows it.
-pub(crate) fn describe(placement: &Placement, cluster: Option<&Cluster>) -> Value {
+pub(super) fn describe(app: &App, placement: &Placement, zones: &SetZones) -> report::Cluster {
+    let cluster = app.cluster.as_deref();
     let hints: BTreeMap<String, Hint> =
         cluster.iter().flat_map(|cluster| cluster.hints()).map(|hint| (hint.node.clone(), hint)).collect();
     let node = |node: &Advertised| {
         let url = node.http.to_string();
         let is_up = cluster.and_then(|cluster| cluster.is_up(&node.http));
         let hint = hints.get(&url);
-        json!({
-            "url": url,
-            "redis": node.resp.as_ref().map(Address::authority),
-            "state": is_up.map(|is_up| if is_up { "up" } else { "silent" }),
-            "epoch": hint.map(|hint| hint.epoch),
-            "reads_per_second": hint.map(|hint| hint.reads),
-            "bytes": hint.map(|hint| hint.bytes),
-        })
+        ListedNode {
+            redis: node.resp.as_ref().map(Address::authority),
+            state: is_up.map(|is_up| if is_up { "up" } else { "silent" }.to_owned()),
+            epoch: hint.map(|hint| hint.epoch),
+            reads_per_second: hint.map(|hint| hint.reads),
+            bytes: hint.map(|hint| hint.bytes),
+            seat: zones.values().find_map(|set| set.at(&url)).map(|member| Seat {
+                zone: member.zone.clone(),
+                votes: member.votes,
+                lag: member.lag.map(|(ms, bytes)| SeatLag { ms, bytes }),
+            }),
+            url,
+        }
     };
-    let set = |(number, set): (&u16, &Set)| {
-        let nodes: Vec<Value> = set.nodes.iter().map(node).collect();
-        json!({ "number": number, "weight": set.weight, "slots": set.slots.len(), "ranges": set.slots.to_string(), "nodes": nodes })
+    let set = |(number, set): (&u16, &Set)| ListedSet {
+        number: *number,
+        weight: set.weight,
+        slots: set.slots.len(),
+        ranges: set.slots.to_string(),
+        nodes: set.nodes.iter().map(node).collect(),
     };
-    let listed = |listed: &Move| json!({ "from": listed.from, "to": listed.to, "slots": listed.slots.len() });
-    let map = &placement.map;
-    json!({
-        "own": placement.own,
-        "epoch": map.epoch,
-        "sets": map.sets.iter().map(set).collect::<Vec<_>>(),
-        "moves": map.moves.values().map(listed).collect::<Vec<_>>(),
-    })
+    let listed = |listed: &Move| SlotMove { from: listed.from, to: listed.to, slots: listed.slots.len() };
+    report::Cluster {
+        own: placement.own,
+        epoch: placement.map.epoch,
+        sets: placement.map.sets.iter().map(set).collect(),
+        moves: placement.map.moves.values().map(listed).collect(),
+        problem: app.node.shortage(),
+    }
 }
 
 /// The advice of the autoscaler.
-pub(super) fn describe_size(node: &Node) -> Option<Value> {
-    let (wanted, sizing) = (node.topology().wanted_nodes()?, node.topology().cluster_sizing()?);
+pub(super) fn describe_size(node: &Node) -> Option<Autoscale> {
+    let (wanted_nodes, sizing) = (node.wanted_nodes()?, node.cluster_sizing()?);
     let advice = sizing.advice?;
-    Some(
-        json!({ "automatic": sizing.is_automatic, "wanted_nodes": wanted, "advised_sets": advice.sets, "reason": advice.reason }),
-    )
+    Some(Autoscale {
+        automatic: sizing.is_automatic,
+        wanted_nodes,
+        advised_sets: advice.sets,
+        reason: advice.reason,
+    })
 }
 
-/// Adds the zones to the reply of `/cluster/status`.
-pub(super) fn describe_zones(node: &Node, status: &mut Value) {
-    let sets = node.monitor().zones_of_sets();
+/// The zone policy, and the sets that do not follow it yet. `None` if no set uses zones.
+pub(super) fn describe_zones(node: &Node, sets: &SetZones) -> Option<Zones> {
     if sets.values().all(|set| set.members.is_empty()) {
-        return;
+        return None;
     }
     let policy = &node.topology().stored_zones().policy;
     let pending = |(number, set): (&u16, &ZoneState)| {
@@ -77,17 +92,9 @@ pub(super) fn describe_zones(node: &Node, status: &mut Value) {
                 policy.pending(&set.members).filter(|_| policy.revision > 0 && !set.members.is_empty())?
             }
         };
-        Some(format!("set {number}: {what}"))
+        Some(Zones::label(*number) + &what)
     };
-    status["zones"] = json!(policy);
-    status["zones"]["pending"] = sets.iter().filter_map(pending).collect();
-    let listed = status.pointer_mut("/cluster/sets").and_then(Value::as_array_mut).into_iter().flatten();
-    for node in listed.filter_map(|set| set["nodes"].as_array_mut()).flatten() {
-        if let Some(member) = sets.values().find_map(|set| set.at(node["url"].as_str()?)) {
-            (node["zone"], node["votes"]) = (json!(member.zone), member.votes.into());
-            node["lag"] = json!(member.lag.map(|(ms, bytes)| json!({ "ms": ms, "bytes": bytes })));
-        }
-    }
+    Some(Zones { policy: policy.clone(), pending: sets.iter().filter_map(pending).collect() })
 }
 
 /// Changes the weight of a set, which determines its share of the slots.

@@ -17,49 +17,56 @@ use crate::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
+    name::header::MAP_ONLY,
     node::{
         Role, Status,
         error::{Code, Error},
         role_name,
     },
     placement::Placement,
+    reports::{cluster::Status as ClusterStatus, node::AnyVerdict},
 };
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    // The Rust client needs only the map.
-    if !expects_refusal(&request) {
-        app.node.topology().until_surveyed().await;
+    if !wants_only_map(&request) {
+        app.node.until_surveyed().await;
     }
-    let mut status = match (&app.members, app.node.placement()) {
+    let set = match (&app.members, app.node.placement()) {
         (Some(members), _) => members.own().status().await,
         (None, Some(_)) => json!({}),
-        (None, None) if expects_refusal(&request) => app.members().map(|_| Value::Null)?,
+        // The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy.
+        (None, None) if wants_only_map(&request) => app.members().map(|_| Value::Null)?,
         (None, None) => alone(&app, &request),
     };
-    (status["self"], status["replica_set"]) = (app.node.log().name().into(), app.members.is_some().into());
-    status["verdict"] = json!(app.node.monitor().verdict());
-    status["operations"] = json!(app.node.monitor().all_operations());
-    status["format_version"] = app.node.config().format_version().into();
-    if let Some(placement) = app.node.placement() {
-        let placement = as_reached(&app, &request, Arc::unwrap_or_clone(placement));
-        status["cluster"] = cluster::describe(&placement, app.cluster.as_deref());
-        status["cluster"]["problem"] = app.node.topology().shortage().into();
-    }
-    cluster::describe_zones(&app.node, &mut status);
-    status["autoscale"] = cluster::describe_size(&app.node).into();
+    let placement =
+        app.node.placement().map(|placement| as_reached(&app, &request, Arc::unwrap_or_clone(placement)));
+    let zones = app.node.zones_of_sets();
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
-    status["spares"] = spares.iter().map(Address::to_string).collect();
-    Ok(json_reply(status))
+    let status = ClusterStatus {
+        set,
+        own_name: app.node.name(),
+        replica_set: app.members.is_some(),
+        verdict: Some(AnyVerdict::Known(app.node.verdict())),
+        operations: Some(app.node.all_operations()),
+        format_version: Some(app.node.format_version()),
+        cluster: placement.map(|placement| cluster::describe(&app, &placement, &zones)),
+        zones: cluster::describe_zones(&app.node, &zones),
+        autoscale: cluster::describe_size(&app.node),
+        spares: spares.iter().map(Address::to_string).collect(),
+    };
+    Ok(json_reply(json!(status)))
 }
 
-/// The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy. Unlike other
-/// programs it sends neither of these headers, and proxies do not add them.
-fn expects_refusal(request: &Request) -> bool {
-    ![header::ACCEPT, header::USER_AGENT].iter().any(|name| request.headers().contains_key(name))
+/// Whether the request is from the Rust client. Up to release 0.2.0 that lacks the header for it, but unlike other programs it sends
+/// neither `Accept` nor `User-Agent`, and proxies do not add them.
+fn wants_only_map(request: &Request) -> bool {
+    let headers = request.headers();
+    headers.get(MAP_ONLY).is_some_and(|value| value == "1")
+        || !headers.contains_key(header::ACCEPT) && !headers.contains_key(header::USER_AGENT)
 }
 
-/// The status of a node that is in no replica set.
+/// The status of a node that is in no replica set. It has only some fields of a `SetStatus`, and in another order.
 fn alone(app: &App, request: &Request) -> Value {
     let (node, role) = (&app.node, app.node.role());
     let own =

@@ -10,9 +10,10 @@ use crate::{
     },
     node::{
         Node, Role,
-        replication::{AGE_UNKNOWN, Link, Replica, Upstream},
+        replication::{self, AGE_UNKNOWN, Link, Upstream},
         role_name,
     },
+    reports::node::{Lag, Primary, Promotion, Replica, Replication},
 };
 
 pub(crate) async fn get(State(app): Shared) -> Result<Response> {
@@ -21,49 +22,46 @@ pub(crate) async fn get(State(app): Shared) -> Result<Response> {
 
 pub(crate) async fn promote(State(app): Shared) -> Result<Response> {
     let promotion = app.node.promote().await?;
-    Ok(json_reply(json!({
-        "role": role_name(Role::Primary),
-        "position": promotion.position.to_string(),
-        "handed_over": promotion.is_handed_over,
-        "behind_ms": promotion.behind.map(|behind| behind.as_millis() as u64),
+    Ok(json_reply(json!(Promotion {
+        role: role_name(Role::Primary).to_owned(),
+        position: Some(promotion.position.to_string()),
+        handed_over: promotion.is_handed_over,
+        behind_ms: promotion.behind.map(|behind| behind.as_millis() as u64),
     })))
 }
 
-/// Lags are frames, bytes and time; never differences of LSNs, which have gaps.
 pub(crate) fn report(node: &Node) -> Value {
-    let replica = |replica: Replica| {
-        json!({
-            "url": replica.at.http.to_string(),
-            "redis": replica.at.resp.map(|resp| resp.authority()),
-            "seq": replica.lsn.to_string(),
-            "lag": {
-                "frames": replica.behind_frames,
-                "bytes": replica.behind_bytes,
-                "ms": replica.behind.map(|behind| behind.as_millis() as u64),
-            },
-        })
+    let replica = |replica: replication::Replica| Replica {
+        url: replica.at.http.to_string(),
+        redis: replica.at.resp.map(|resp| resp.authority()),
+        seq: replica.lsn.to_string(),
+        lag: Lag {
+            frames: replica.behind_frames,
+            bytes: replica.behind_bytes,
+            ms: replica.behind.map(|behind| behind.as_millis() as u64),
+        },
     };
-    json!({
-        "role": role_name(node.role()),
-        "seq": node.stats().appended.to_string(),
-        "staleness_ms": node.staleness().filter(|age| *age != AGE_UNKNOWN).map(|age| age.as_millis() as u64),
-        "primary": node.upstream().map(|upstream| primary(node, &upstream)),
-        "replicas": node.replicas().into_iter().map(replica).collect::<Vec<_>>(),
+    json!(Replication {
+        role: role_name(node.role()).to_owned(),
+        seq: node.stats().appended.to_string(),
+        staleness_ms: node.staleness().filter(|age| *age != AGE_UNKNOWN).map(|age| age.as_millis() as u64),
+        primary: node.upstream().map(|upstream| primary(node, &upstream)),
+        replicas: node.replicas().into_iter().map(replica).collect(),
     })
 }
 
-fn primary(node: &Node, upstream: &Upstream) -> Value {
+fn primary(node: &Node, upstream: &Upstream) -> Primary {
     let (state, detail) = match &upstream.link {
         Link::Connecting(why) => ("connecting", Some(why.clone())),
         Link::Copying(done, total) => ("copying", Some(format!("{done} of {total} bytes of the snapshot"))),
         Link::Following => ("following", None),
         Link::Refused(why) | Link::OtherData(why) => ("refused", Some(why.clone())),
     };
-    json!({
-        "url": upstream.primary.to_string(),
-        "redis": upstream.resp.as_ref().map(|resp| resp.authority()),
-        "state": state,
-        "detail": detail,
-        "heard_ms_ago": upstream.heard_at.map(|at| node.uptime_since(at).as_millis() as u64),
-    })
+    Primary {
+        url: upstream.primary.to_string(),
+        redis: upstream.resp.as_ref().map(|resp| resp.authority()),
+        state: state.to_owned(),
+        detail,
+        heard_ms_ago: upstream.heard_at.map(|at| node.uptime_since(at).as_millis() as u64),
+    }
 }

@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::{
     http::{
@@ -15,6 +15,7 @@ use crate::{
     },
     name,
     node::{Codec, CodecStats, CompressionStats, Settings, Status, policy_name, role_name},
+    reports::node::{AnyVerdict, Check, Health, status_name},
 };
 
 pub(crate) async fn root(State(app): Shared, request: Request) -> Result<Response> {
@@ -42,26 +43,23 @@ pub(crate) async fn redis_manual(State(app): Shared) -> Response {
     }
 }
 
-/// 200 for `ok` and `warn`, 503 for `fail`.
+/// Replies with 200 for `ok` and `warn`, 503 for `fail`.
 pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
     let health = app.node.health();
-    let checks: Map<String, Value> = health
-        .checks
-        .iter()
-        .map(|(name, condition, text)| {
-            ((*name).to_owned(), json!({ "status": status_name(*condition), "output": text }))
-        })
-        .collect();
-    let mut response = json_reply(json!({
-        "status": status_name(health.status),
-        "verdict": app.node.monitor().verdict_with(&health),
-        "node_id": app.node.log().name(),
-        "role": role_name(app.node.role()),
-        "uptime_seconds": app.node.uptime().as_secs(),
-        "version": name::VERSION,
-        "checks": checks,
-    }));
+    let checks = health.checks.iter().map(|(name, status, text)| {
+        ((*name).to_owned(), json!(Check { status: status_name(*status).to_owned(), output: text.clone() }))
+    });
+    let report = Health {
+        status: status_name(health.status).to_owned(),
+        verdict: Some(AnyVerdict::Known(app.node.verdict_with(&health))),
+        node_id: app.node.name(),
+        role: role_name(app.node.role()).to_owned(),
+        uptime_seconds: app.node.uptime().as_secs(),
+        version: name::VERSION.to_owned(),
+        checks: Some(checks.collect()),
+    };
+    let mut response = json_reply(json!(report));
     if health.status == Status::Fail {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
@@ -138,12 +136,4 @@ pub(crate) fn compression_json(stats: &CompressionStats, settings: &Settings) ->
         "gzip": of(stats.gzip),
         "left_raw": stats.left_raw,
     })
-}
-
-fn status_name(status: Status) -> &'static str {
-    match status {
-        Status::Ok => "ok",
-        Status::Warn => "warn",
-        Status::Fail => "fail",
-    }
 }

@@ -17,6 +17,7 @@ use crate::{
     },
     node::error::{Code, Error},
     placement::zone_policy::{ZonePolicy, parse_zone},
+    reports::cluster::Recovery,
 };
 
 pub(crate) async fn set(State(app): Shared, request: Request) -> Result<Response> {
@@ -39,7 +40,7 @@ pub(crate) async fn recover(State(app): Shared, request: Request) -> Result<Resp
     let consent = Consent { accepts_loss, allows_missing };
     let report = to_the_end(async move { cluster.recover(&zone, consent).await }).await?;
     let revision = report.revision + u64::from(accepts_loss);
-    Ok(json_reply(json!({ "recovered": accepts_loss, "revision": revision, "sets": report.sets })))
+    Ok(json_reply(json!(Recovery { recovered: accepts_loss, revision, sets: report.sets })))
 }
 
 async fn store(app: &App, policy: ZonePolicy) -> Result<Response> {

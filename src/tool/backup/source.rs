@@ -121,7 +121,8 @@ impl Source {
                     format!("{} cannot take a snapshot: {why}", self.address()),
                 ));
             }
-            // Release 84258ad answers only when its snapshot is complete, and refuses while it takes another one.
+            // Release 84258ad answers only when its snapshot is complete, and refuses while it takes another one. Only the wording
+            // shows that refusal.
             let is_busy = |no_reply: &NoReply| {
                 !more.is_reported
                     && (begun.elapsed() >= SILENCE_MAX

@@ -17,6 +17,7 @@ use super::{
     random::Random,
     server::{Server, peer_flags},
 };
+use crate::reports::cluster::Status;
 
 /// Ports below the ephemeral ones. Another program could get an ephemeral port while its node is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
@@ -196,10 +197,10 @@ impl Nodes {
         let mates = self.mates(node);
         let statuses = self.set.machines[mates.clone()].iter().filter_map(|machine| {
             let reply = ask(machine.address, "GET", "/cluster/status")?;
-            serde_json::from_slice::<serde_json::Value>(&reply.body).ok()
+            serde_json::from_slice::<Status>(&reply.body).ok()
         });
-        let latest = statuses.max_by_key(|status| status["term"].as_u64())?;
-        mates.into_iter().find(|node| latest["primary"] == *name(*node))
+        let latest = statuses.max_by_key(|status| status.set.term)?;
+        mates.into_iter().find(|node| latest.set.primary == Some(name(*node)))
     }
 
     /// Lets slots move between the sets: the second one gets another share.

@@ -28,9 +28,12 @@ use super::{
     scratch::Scratch,
     server::{Server, is_for_lack_of_means},
 };
-use crate::node::{
-    Fsync,
-    error::{Code, Error, Result},
+use crate::{
+    node::{
+        Fsync,
+        error::{Code, Error, Result},
+    },
+    reports::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
 };
 
 /// The longest values of a usual round, and of one that makes the log rotate.
@@ -277,8 +280,8 @@ impl Run {
         };
         self.counts.longest_restart_ms =
             self.counts.longest_restart_ms.max(self.start_took.as_millis() as u64);
-        self.counts.snapshots_loaded += u64::from(self.said.contains("; snapshot "));
-        let said_clean = self.said.contains("items after a clean stop");
+        self.counts.snapshots_loaded += u64::from(self.said.contains(SNAPSHOT_LOADED));
+        let said_clean = self.said.contains(AFTER_CLEAN_STOP);
         if self.clean.is_some_and(|clean| clean != said_clean) {
             let text = format!("the last stop was clean={:?}, the start reports otherwise", self.clean);
             return Err(self.server_broken(text));

@@ -7,6 +7,7 @@ use emberkeep_storage::limits::DEADLINE_MAX;
 
 use crate::{
     node::skew::Skew,
+    reports::marks::REPLY_TOO_LONG,
     tool::import::{
         connection::{Connection, Trouble},
         refusal::is_temporary,
@@ -230,7 +231,7 @@ pub(super) fn read(connection: &mut Connection, keys: &[&[u8]]) -> Result<Vec<Di
         connection.flush()?;
         for (at, step, page) in std::mem::take(&mut steps) {
             match connection.reply()? {
-                Reply::Error(text) if text.starts_with("ERR the reply would be too long") && page > 1 => {
+                Reply::Error(text) if text.starts_with(REPLY_TOO_LONG) && page > 1 => {
                     steps.push((at, step, page / 2))
                 }
                 Reply::Error(text) if is_temporary(&text) => {

@@ -1,4 +1,4 @@
-//! Proves that the fence stands now, and that it has held since the cut-over. Nothing here changes a node.
+//! Proves that the fence stands now, and that it has held since the cut-over. Nothing here changes a setting of Redis.
 
 use emberkeep_client::resp::Value as Reply;
 
