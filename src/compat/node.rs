@@ -93,7 +93,7 @@ impl Node {
     /// The directory of export files.
     #[deprecated(note = "use `exports` in `data_dir()`")]
     pub fn exports_dir(&self) -> PathBuf {
-        self.exports.dir()
+        self.storage().exports.dir()
     }
 }
 

@@ -125,10 +125,10 @@ impl GroupCommit {
 
     fn add(&self, node: &Node, barrier: AckBarrier, waker: &Waker) {
         let mut waiting = self.waiting.borrow_mut();
-        let now = node.monotonic();
+        let now = node.storage.monotonic();
         waiting.waiters.push_back(Waiter { since: now, barrier, waker: waker.clone() });
         if node.engine.is_commit_due(now.saturating_sub(waiting.waiters[waiting.requested].since)) {
-            node.begin_commit(waiting.take_unrequested());
+            node.log.begin_commit(waiting.take_unrequested());
             waiting.is_busy = true;
         }
         if let Some(commit_loop) = waiting.commit_loop.take() {
@@ -170,7 +170,7 @@ impl GroupCommit {
             if !is_busy && !self.leaves_all {
                 node.wait_inline(barrier, self.may_sync()).ok();
             }
-            node.begin_commit(barrier);
+            node.log.begin_commit(barrier);
         }
     }
 

@@ -114,7 +114,7 @@ impl Startup<'_> {
         let Some(placement) = restored::load(&*self.vfs, dir)? else { return Ok(()) };
         if self.settings.peers.replica_of.is_none() {
             tracing::info!("this directory becomes set {} of a restored cluster", placement.own);
-            open(Some(Opening::Primary))?.0.become_restored(placement)?;
+            open(Some(Opening::Primary))?.0.topology().become_restored(placement)?;
             if Origin::find(&self.vfs, dir, None)? != Origin::by_operator() {
                 Origin::Original.save(&*self.vfs, dir, None)?;
             }

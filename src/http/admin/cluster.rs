@@ -63,13 +63,13 @@ pub(super) fn describe(app: &App, placement: &Placement, zones: &SetZones) -> re
         epoch: placement.map.epoch,
         sets: placement.map.sets.iter().map(set).collect(),
         moves: placement.map.moves.values().map(listed).collect(),
-        problem: app.node.shortage(),
+        problem: app.node.topology().shortage(),
     }
 }
 
 /// The advice of the autoscaler.
 pub(super) fn describe_size(node: &Node) -> Option<Autoscale> {
-    let (wanted_nodes, sizing) = (node.wanted_nodes()?, node.cluster_sizing()?);
+    let (wanted_nodes, sizing) = (node.topology().wanted_nodes()?, node.topology().cluster_sizing()?);
     let advice = sizing.advice?;
     Some(Autoscale {
         automatic: sizing.is_automatic,

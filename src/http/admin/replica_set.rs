@@ -30,7 +30,7 @@ use crate::{
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
     if !wants_only_map(&request) {
-        app.node.until_surveyed().await;
+        app.node.topology().until_surveyed().await;
     }
     let set = match (&app.members, app.node.placement()) {
         (Some(members), _) => members.own().status().await,
@@ -41,15 +41,15 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     };
     let placement =
         app.node.placement().map(|placement| as_reached(&app, &request, Arc::unwrap_or_clone(placement)));
-    let zones = app.node.zones_of_sets();
+    let zones = app.node.monitor().zones_of_sets();
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
     let status = ClusterStatus {
         set,
-        own_name: app.node.name(),
+        own_name: app.node.log().name(),
         replica_set: app.members.is_some(),
-        verdict: Some(AnyVerdict::Known(app.node.verdict())),
-        operations: Some(app.node.all_operations()),
-        format_version: Some(app.node.format_version()),
+        verdict: Some(AnyVerdict::Known(app.node.monitor().verdict())),
+        operations: Some(app.node.monitor().all_operations()),
+        format_version: Some(app.node.config().format_version()),
         cluster: placement.map(|placement| cluster::describe(&app, &placement, &zones)),
         zones: cluster::describe_zones(&app.node, &zones),
         autoscale: cluster::describe_size(&app.node),

@@ -52,8 +52,8 @@ pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Respo
     });
     let report = Health {
         status: status_name(health.status).to_owned(),
-        verdict: Some(AnyVerdict::Known(app.node.verdict_with(&health))),
-        node_id: app.node.name(),
+        verdict: Some(AnyVerdict::Known(app.node.monitor().verdict_with(&health))),
+        node_id: app.node.log().name(),
         role: role_name(app.node.role()).to_owned(),
         uptime_seconds: app.node.uptime().as_secs(),
         version: name::VERSION.to_owned(),

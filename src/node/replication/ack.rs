@@ -106,7 +106,6 @@ impl ReplicatedLog {
 mod tests {
     use futures_util::FutureExt as _;
 
-    use super::*;
     use crate::node::{Condition, Key, Node};
 
     #[test]

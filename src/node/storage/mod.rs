@@ -22,7 +22,7 @@ pub(crate) struct Storage {
     settings: Settings,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) vfs: Arc<dyn Vfs>,
-    pub(super) exports: Arc<Exports>,
+    pub exports: Arc<Exports>,
     /// Held while a note is written.
     writing_note: Mutex<()>,
 }

@@ -93,7 +93,6 @@ struct Detached {
 }
 
 /// See `Topology::receives`.
-#[derive(Debug)]
 #[must_use = "it ends when this is dropped"]
 pub(crate) struct Receiving<'n>(&'n Topology);
 
