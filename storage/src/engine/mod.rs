@@ -19,7 +19,7 @@
 //! Lock order, outermost first: the round of the scrubber, the turn of the checkpointer, MANIFEST, eviction policy,
 //! following, the state of `StartEviction`, the hand of the tier, stripes in ascending order, the configuration, committer, sync turn, on-disk
 //! state, staging.
-//! The removal listener, the statistics of the scrubber, the spare segments, the runs, the holds, the signals of watchers and the lists of
+//! The removal listener, the statistics of the scrubber, the spare segments, the runs, the holds, the entries kept for a frozen view, the signals of watchers and the lists of
 //! waiters are leaves: nothing else is locked under them. No I/O and no waiting happens under a stripe, the on-disk
 //! state, staging or a leaf.
 
@@ -27,6 +27,7 @@ mod config;
 mod core;
 mod counters;
 mod cursor;
+mod frozen_view;
 mod lifecycle;
 mod maintenance;
 mod ops;
@@ -48,6 +49,7 @@ pub use self::{
     config::Config,
     core::{Background, Components, Engine, Role},
     cursor::Cursor,
+    frozen_view::FrozenView,
     maintenance::{checkpoint::CheckpointReport, restart::Restart, scrubber::ScrubStats},
     ops::{
         ack::{AckBarrier, Commit, Committed, Gate, MaySync},

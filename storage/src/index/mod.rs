@@ -13,6 +13,7 @@
 pub(crate) mod apply;
 pub(crate) mod blob;
 pub(crate) mod budget;
+pub(crate) mod frozen;
 mod hash;
 mod idle;
 pub(crate) mod miniature;

@@ -12,6 +12,7 @@
 //! the choice of the stripe (`index`), starts and snapshots (`index::rebuild`, `index::walk`).
 
 mod check;
+mod freeze;
 mod prefetch;
 mod steps;
 mod tier;
@@ -23,7 +24,7 @@ use std::{
 
 use hashbrown::HashTable;
 
-use self::prefetch::TableAddress;
+use self::{freeze::Fate, prefetch::TableAddress};
 use crate::{
     clock::UnixMillis,
     evict::{AnyPolicy, policy::Policy},
@@ -31,6 +32,7 @@ use crate::{
     index::{
         blob::Blob,
         budget::{Budget, Usage},
+        frozen::Frozen,
         hash::{kept, spread},
         idle::IdleTimes,
         observer::Observing,
@@ -70,6 +72,8 @@ pub(crate) struct Stripe {
     pub(crate) watchers: Watchers,
     /// The slots that renames have written since a snapshot last reached this stripe (`index::rename`).
     pub(crate) renamed: BTreeSet<Slot>,
+    /// The readers that need the entries of an earlier moment (`index::frozen`).
+    frozen: Vec<Frozen>,
     pub(super) observer: Option<Observing>,
     /// Why entries are being removed, for the observer.
     pub(crate) removing: Option<Reason>,
@@ -159,6 +163,7 @@ impl Stripe {
             field_timers: BTreeSet::new(),
             watchers: Watchers::default(),
             renamed: BTreeSet::new(),
+            frozen: Vec::new(),
             observer: None,
             removing: None,
             mismatch: None,
@@ -350,6 +355,7 @@ impl Stripe {
     /// returns another one. The removal must be applied under the same lock.
     pub(crate) fn take_victim(&mut self) -> Option<Slot> {
         let slot = self.dequeue_victim()?;
+        self.keep_for_readers(slot, Fate::Removed);
         self.tracked(|stripe| {
             stripe.uncharge(slot);
             stripe.arm(slot, None);

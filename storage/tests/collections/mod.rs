@@ -2,6 +2,7 @@
 
 mod draining;
 mod expiry;
+mod frozen;
 mod gate;
 mod golden;
 mod memory;

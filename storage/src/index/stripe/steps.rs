@@ -1,6 +1,6 @@
 //! The steps that change an entry. They update the sums of the stripe; [`tracked`](Stripe::tracked) around them updates the budget.
 
-use super::{Stripe, TableAddress};
+use super::{Stripe, TableAddress, freeze::Fate};
 use crate::{
     clock::UnixMillis,
     evict::policy::Policy,
@@ -92,6 +92,7 @@ impl Stripe {
     ) -> Slot {
         let hash = kept(hash);
         let slot = self.slab.take(hash, blob, lsn);
+        self.keep_for_readers(slot, Fate::Added);
         let slab = &self.slab;
         let bucket = self.table.insert_unique(spread(hash), slot, |&slot| spread(slab[slot].hash));
         self.table_address = TableAddress::of(&bucket);
@@ -185,6 +186,7 @@ impl Stripe {
     }
 
     pub(in crate::index) fn remove(&mut self, slot: Slot, evicted: bool) -> Blob {
+        self.keep_for_readers(slot, Fate::Removed);
         self.dequeue(slot, evicted);
         self.uncharge(slot);
         self.arm(slot, None);
@@ -199,6 +201,7 @@ impl Stripe {
 
     /// Removes an entry and keeps its key as a tombstone until `lsn` is durable. Returns the old blob.
     pub(in crate::index) fn remove_with_tombstone(&mut self, slot: Slot, lsn: Lsn, evicted: bool) -> Blob {
+        self.keep_for_readers(slot, Fate::Removed);
         self.dequeue(slot, evicted);
         self.advance(slot, lsn);
         let bare = Blob::bare(self.slab[slot].blob().key());
@@ -249,7 +252,9 @@ impl Stripe {
         result
     }
 
+    /// Begins every change of an entry that keeps its slot.
     pub(in crate::index) fn advance(&mut self, slot: Slot, lsn: Lsn) {
+        self.keep_for_readers(slot, Fate::Changed);
         let entry = &mut self.slab[slot];
         assert!(lsn >= entry.lsn, "the LSN of an entry never goes back");
         entry.lsn = lsn;
