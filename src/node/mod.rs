@@ -73,7 +73,7 @@ use emberkeep_storage::{CheckpointReport, Engine, ErrorKind, RecoveryReport, Res
 use futures_util::FutureExt;
 
 pub(crate) use emberkeep_storage::{
-    Effect, Observed, Observer, Pins, TierSettings, TierStats,
+    Effect, FrozenView, Observed, Observer, Pins, TierSettings, TierStats,
     allocator::{reserve_resident, trim as trim_allocator},
 };
 

@@ -52,11 +52,16 @@ impl<W: Write> Writer<W> {
 
     /// Begins a database of about `keys` keys, of which `timed` expire.
     pub fn database(&mut self, db: u32, keys: u64, timed: u64) -> io::Result<()> {
-        self.out.write_all(&[SELECT_DB])?;
-        string::write_length(&mut self.out, db.into())?;
+        self.select(db)?;
         self.out.write_all(&[RESIZE_DB])?;
         string::write_length(&mut self.out, keys)?;
         string::write_length(&mut self.out, timed)
+    }
+
+    /// Continues a database that was begun earlier.
+    pub(crate) fn select(&mut self, db: u32) -> io::Result<()> {
+        self.out.write_all(&[SELECT_DB])?;
+        string::write_length(&mut self.out, db.into())
     }
 
     /// Adds a string to the database; `expires` is in milliseconds since 1970. Redis refuses a file that

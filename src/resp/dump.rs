@@ -1,23 +1,19 @@
 //! Writes the data of a node as a dump file: its keys, its functions, and the popped elements that may not have been delivered.
 //!
-//! As in an export, each key is whole, but the file is not of one moment.
+//! The file is of one moment, because the keys and the popped elements come from one frozen view of the engine. If the view cannot
+//! keep that moment, writing fails, and the file lacks its end.
 
-use std::{
-    collections::HashSet,
-    io::{self, Write},
-};
+use std::io::{self, Write};
 
 use super::redelivery::Undelivered;
 use crate::{
-    node::{AckBarrier, Cursor, DATABASES, DataType, Element, Entry, Key, Node},
+    node::{AckBarrier, DATABASES, DataType, Element, Entry, Key, Node, UnixMillis},
     rdb::{
         Writer,
         collection::{Dialect, Encoder},
     },
 };
 
-/// Entries of one page of the scan. They are shared with the cache, not copied.
-const PAGE: usize = 64;
 /// The first property of each file. Its value names the data set.
 pub const ORIGIN: &str = "emberkeep-data-set";
 
@@ -44,18 +40,32 @@ fn origin(node: &Node) -> String {
 
 /// Blocks. Also returns whether a field of a hash has a deadline.
 pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, bool)> {
-    let standing = || node.placement().map(|placement| placement.served());
-    let before = standing();
+    let served = || node.placement().map(|placement| placement.served());
+    let (engine, served_before) = (node.engine(), served());
+    let mut view = engine.freeze().map_err(io::Error::other)?;
+    let file = Writer::of_dialect(out, read_by.dialect())?;
     let mut dump =
-        Dump { node, file: Writer::of_dialect(out, read_by.dialect())?, read_by, has_timed_fields: false };
+        Dump { node, file, read_by, now: view.now(), databases: Vec::new(), has_timed_fields: false };
     dump.file.property(ORIGIN, &origin(node))?;
-    let functions = node.config().functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
-    node.engine().committed_config().wait().map_err(io::Error::other)?;
+    let functions = node.functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
+    engine.committed_config().wait().map_err(io::Error::other)?;
     functions.libraries.iter().try_for_each(|library| dump.file.library(&library.code))?;
-    // Read before the lists, so an element that is pushed back meanwhile is written twice, and is not lost.
-    let undelivered = Undelivered::read(node).map_err(io::Error::other)?;
-    (0..DATABASES).try_for_each(|namespace| dump.database(namespace, &undelivered))?;
-    if standing() != before {
+    let undelivered = Undelivered::read(node, &mut view).map_err(io::Error::other)?;
+    let mut popped = Vec::from_iter((0..DATABASES).map(|namespace| undelivered.of(namespace)));
+    while let Some(page) = view.next_page().map_err(io::Error::other)? {
+        for entry in engine.load_each(page) {
+            let entry = entry.map_err(io::Error::other)?;
+            match popped[usize::from(entry.key().namespace)].remove(entry.key().bytes) {
+                Some(ends) => dump.list(entry.key(), Some(&entry), &ends)?,
+                None => dump.entry(&entry)?,
+            }
+        }
+    }
+    // These lists consist only of popped elements.
+    for (namespace, lists) in (0..DATABASES).zip(&popped) {
+        lists.iter().try_for_each(|(bytes, ends)| dump.list(Key { namespace, bytes }, None, ends))?;
+    }
+    if served() != served_before {
         return Err(io::Error::other("slots have moved meanwhile"));
     }
     Ok((dump.file.finish()?, dump.has_timed_fields))
@@ -65,63 +75,47 @@ struct Dump<'n, W> {
     node: &'n Node,
     file: Writer<W>,
     read_by: ReadBy,
+    /// The time of the engine at the moment of the file.
+    now: UnixMillis,
+    /// The databases that the file has begun. The selected one is the last.
+    databases: Vec<u16>,
     has_timed_fields: bool,
 }
 
 impl<W: Write> Dump<'_, W> {
-    fn database(&mut self, namespace: u16, undelivered: &Undelivered) -> io::Result<()> {
-        let (engine, lists) = (self.node.engine(), undelivered.of(namespace));
-        let count = engine.count(namespace).map_err(io::Error::other)?;
-        if count == 0 && lists.is_empty() {
+    /// Selects the database of the next key. A key that changes during the dump is written out of turn.
+    fn select(&mut self, namespace: u16) -> io::Result<()> {
+        if self.databases.last() == Some(&namespace) {
             return Ok(());
         }
-        self.file.database(namespace.into(), count, 0)?;
-        for (bytes, ends) in &lists {
-            self.list(Key { namespace, bytes }, ends)?;
+        if self.databases.contains(&namespace) {
+            self.databases.retain(|begun| *begun != namespace);
+            self.file.select(namespace.into())?;
+        } else {
+            let count = self.node.engine().count(namespace).map_err(io::Error::other)?;
+            self.file.database(namespace.into(), count, 0)?;
         }
-        let (mut next, mut seen) = (Some(Cursor::START), HashSet::new());
-        while let Some(cursor) = next {
-            let page =
-                engine.scan(cursor, Key { namespace, bytes: b"" }, PAGE).wait().map_err(io::Error::other)?;
-            // Redis refuses a file with the same key twice. One that is written again comes in the same part of the index.
-            let names = || page.entries.iter().map(|entry| entry.key().bytes.to_vec());
-            for (entry, _) in engine
-                .load_each(page.entries.clone())
-                .zip(names())
-                .filter(|(_, name)| !lists.contains_key(&name[..]) && seen.insert(name.clone()))
-            {
-                self.entry(&entry.map_err(io::Error::other)?)?;
-            }
-            if page.next.is_some_and(Cursor::is_restart) {
-                return Err(io::Error::other("this node has reloaded its data meanwhile"));
-            }
-            if page.next.is_some_and(|next| next.part() != cursor.part()) {
-                seen = names().collect();
-            }
-            next = page.next;
-        }
+        self.databases.push(namespace);
         Ok(())
     }
 
     /// Adds a list, with these elements before and behind its own.
-    fn list(&mut self, key: Key<'_>, [left, right]: &[Vec<&[u8]>; 2]) -> io::Result<()> {
-        let engine = self.node.engine();
-        let found = engine.peek(key).wait().map_err(io::Error::other)?;
-        let entry = engine.load_each(Vec::from_iter(found)).next().transpose().map_err(io::Error::other)?;
-        if let Some(other) = entry.as_ref().filter(|entry| entry.data_type() != Some(DataType::List)) {
+    fn list(
+        &mut self,
+        key: Key<'_>,
+        entry: Option<&Entry>,
+        [left, right]: &[Vec<&[u8]>; 2],
+    ) -> io::Result<()> {
+        if let Some(other) = entry.filter(|entry| entry.data_type() != Some(DataType::List)) {
             tracing::warn!("the dump file lacks undelivered elements, because their key is no longer a list");
             return self.entry(other);
         }
-        let list = entry.as_ref().and_then(|entry| entry.collection(engine.now()));
+        self.select(key.namespace)?;
+        let list = entry.and_then(|entry| entry.collection(self.now));
         let element = |name| Element { name, ..Element::default() };
         let own = list.iter().flat_map(|list| list.iter());
         let elements = left.iter().copied().map(element).chain(own).chain(right.iter().copied().map(element));
-        self.collection(
-            key.bytes,
-            DataType::List,
-            entry.as_ref().and_then(|entry| self.expires(entry)),
-            elements,
-        )
+        self.collection(key.bytes, DataType::List, entry.and_then(|entry| self.expires(entry)), elements)
     }
 
     fn expires(&self, entry: &Entry) -> Option<u64> {
@@ -129,8 +123,9 @@ impl<W: Write> Dump<'_, W> {
     }
 
     fn entry(&mut self, entry: &Entry) -> io::Result<()> {
+        self.select(entry.key().namespace)?;
         let (moment, key, expires) = (self.node.engine().moment(), entry.key().bytes, self.expires(entry));
-        let Some(collection) = entry.collection(moment.engine_now()) else {
+        let Some(collection) = entry.collection(self.now) else {
             return self.file.entry(key, &entry.value().map_err(io::Error::other)?, expires);
         };
         let elements = collection

@@ -19,7 +19,7 @@ use std::{
 use super::fail::Fail;
 use crate::{
     node::{
-        AckBarrier, Cursor, DATABASES, DataType, Element, Entry, Key, Node, Role, UnixMillis,
+        AckBarrier, Cursor, DATABASES, DataType, Element, Entry, FrozenView, Key, Node, Role, UnixMillis,
         error::{Code, Error},
         run_blocking,
         transaction::{Aborted, Transaction},
@@ -341,10 +341,10 @@ fn entries(node: &Node) -> Result<Vec<Entry>, Error> {
 pub struct Undelivered(Vec<Entry>);
 
 impl Undelivered {
-    /// Reads the copies of a node. Blocks the thread.
-    pub fn read(node: &Node) -> Result<Undelivered, Error> {
+    /// Takes the copies from a view, before its keys are read. Blocks.
+    pub fn read(node: &Node, view: &mut FrozenView) -> Result<Undelivered, Error> {
         node.engine()
-            .load_each(entries(node)?)
+            .load_each(view.take_namespace(HIDDEN).map_err(Error::from_engine)?)
             .collect::<Result<_, _>>()
             .map(Undelivered)
             .map_err(Error::from_engine)

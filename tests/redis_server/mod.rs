@@ -5,6 +5,7 @@
 mod aof;
 mod conf;
 mod full;
+mod moment;
 mod reload;
 mod renames;
 mod saves;
