@@ -97,7 +97,7 @@ impl PeerHandlers {
 
     /// The disk of this member, under the ledger and under the engine.
     pub(super) fn disk(&self) -> Disk {
-        self.consensus.disk().and(self.data.disk())
+        self.consensus.disk().and(self.data.disk(!self.consensus.is_backlog_at_limit()))
     }
 
     pub(super) fn layout(&self) -> Layout {

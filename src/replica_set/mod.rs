@@ -19,8 +19,10 @@
 //! | `health` | how each member is doing, and what follows for the set |
 //! | `settings`, `upgrade` | keep the settings and the format version the same on all members |
 //! | `zones` | keeps votes and the lead in their zones, and takes part in the recovery from a lost one |
+//! | `apply_lag` | holds producers back while the followers are far behind |
 //! | `timing` | every interval and timeout |
 
+mod apply_lag;
 pub mod driver;
 mod elections;
 mod handlers;

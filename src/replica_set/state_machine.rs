@@ -18,6 +18,7 @@ use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    apply_lag::ApplyLag,
     health::disk::{Disk, Meter, excess_ms},
     proposer::Proposer,
     raft::{Data, Group, Time},
@@ -38,6 +39,7 @@ const SOURCE_SILENCE_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct EngineData {
     node: Arc<Node>,
     proposer: Arc<Proposer>,
+    pub(super) apply_lag: ApplyLag,
     /// Held while the role of the engine changes.
     changing: Mutex<()>,
     /// The engine has received the time of a primary.
@@ -59,6 +61,7 @@ pub(crate) struct EngineData {
 impl EngineData {
     pub(super) fn new(node: Arc<Node>, proposer: Arc<Proposer>) -> EngineData {
         EngineData {
+            apply_lag: ApplyLag::new(node.engine().clone()),
             node,
             proposer,
             changing: Mutex::default(),
@@ -78,12 +81,14 @@ impl EngineData {
         self.node.topology().zone()
     }
 
-    /// The state of the disk under the engine's log.
-    pub(super) fn disk(&self) -> Disk {
+    /// The state of the disk under the engine's log. While the ledger `takes_entries`, a group that waits for room blocks no commit.
+    pub(super) fn disk(&self, takes_entries: bool) -> Disk {
         let stats = self.node.stats();
         let is_blocked = self.proposer.leads().is_some()
             && (stats.durable < self.proposer.last_agreed()
-                || self.lacks_room.load(Ordering::Relaxed) && self.proposer.waiting().is_none());
+                || self.lacks_room.load(Ordering::Relaxed)
+                    && self.proposer.waiting().is_none()
+                    && !self.apply_lag.holds_producers());
         let mut stalled = self.stalled.lock();
         // A write that hangs still does when this member has stepped down.
         stalled.take_if(|(_, at)| *at != stats.durable || !is_blocked && *at >= self.proposer.last_agreed());
@@ -96,7 +101,11 @@ impl EngineData {
         let pending_ms = pending_ms.max(tier.as_ref().map_or(0, |tier| tier.hung_for.as_millis() as u64));
         let is_of_tier = !stats.disk_full && tier.as_ref().is_some_and(|tier| tier.problem.is_some());
         let is_full = stats.disk_full || is_of_tier && tier.is_some_and(|tier| tier.hung_for.is_zero());
-        self.applying.read().and(Disk { pending_ms, is_full, is_of_tier, ..Disk::default() })
+        let applying = match self.applying.read() {
+            disk if disk.awaits_room && takes_entries => Disk { is_full: true, ..Disk::default() },
+            disk => disk,
+        };
+        applying.and(Disk { pending_ms, is_full, is_of_tier, ..Disk::default() })
     }
 
     /// Notices when the log has no room: then no write reaches the disk that could be timed.
@@ -227,7 +236,15 @@ impl EngineData {
 
 impl Data for EngineData {
     fn writes_itself(&self, term: u64, group: &Group) -> bool {
-        self.proposer.agreed(term, Lsn(group.last))
+        let is_own = self.proposer.agreed(term, Lsn(group.last));
+        if is_own {
+            self.apply_lag.note_committed(Lsn(group.last), group.frames.len());
+        }
+        is_own
+    }
+
+    fn awaits_room(&self) -> bool {
+        self.applying.read().awaits_room
     }
 
     fn apply(&self, groups: &[Group]) -> Result<(), String> {

@@ -47,7 +47,7 @@ pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, b
     let mut dump =
         Dump { node, file, read_by, now: view.now(), databases: Vec::new(), has_timed_fields: false };
     dump.file.property(ORIGIN, &origin(node))?;
-    let functions = node.functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
+    let functions = node.config().functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
     engine.committed_config().wait().map_err(io::Error::other)?;
     functions.libraries.iter().try_for_each(|library| dump.file.library(&library.code))?;
     let undelivered = Undelivered::read(node, &mut view).map_err(io::Error::other)?;

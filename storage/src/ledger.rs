@@ -30,6 +30,8 @@
 //! which records where the ledger ends. Each start, purge and [`Ledger::save_state`] does that. So save the
 //! state before an orderly stop.
 //!
+//! The ledger allocates its disk space in advance. So a member still stores entries after other files have filled its disk.
+//!
 //! Not here: the bytes (`format::ledger`), and what the entries mean.
 
 use std::{
@@ -58,7 +60,7 @@ use crate::{
     vfs::{DirEntry, File, Mapped, OpenMode, Vfs},
     wal::{
         blocks::Blocks,
-        segment::{Spare, create_spare},
+        segment::{Spare, create_spare, write_zeros},
     },
 };
 
@@ -68,6 +70,10 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SHORT_PART: u64 = 16;
 /// Number of files that are kept for later segments.
 const SPARES_MAX: usize = 2;
+/// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
+const FILES_MIN: usize = 5;
+/// With this much free space, the segments of earlier starts do not reduce the reserve.
+const AMPLE_BYTES: u64 = 1 << 30;
 
 /// What was on the disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,6 +109,10 @@ pub struct Ledger {
     blocks: Blocks,
     /// Files of the length of a segment whose bytes mean nothing.
     spares: Vec<PathBuf>,
+    /// Further files of that length. Their blocks are allocated, and perhaps not written yet.
+    reserve: Vec<PathBuf>,
+    /// The number of files that it keeps at least: segments, spares and the reserve.
+    files_min: usize,
     /// The checksum of the last record.
     crc: u32,
     /// The index of the last entry, purged or not.
@@ -126,10 +136,16 @@ impl Ledger {
     /// newer format; `Io` or `DiskFull`.
     pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<(Ledger, Found)> {
         let seed = os_seed().map_err(|e| Error::io("cannot get random bytes", e))?;
-        Self::open_with(vfs, data_dir, SEGMENT_BYTES, Random::from_seed(seed).next_u64())
+        let is_ample = vfs.free_space(data_dir).is_ok_and(|free| free >= AMPLE_BYTES);
+        let (mut ledger, found) =
+            Self::open_with(vfs, data_dir, SEGMENT_BYTES, Random::from_seed(seed).next_u64())?;
+        ledger.files_min = FILES_MIN;
+        // Each start begins a segment, so the earlier ones may be nearly empty, and yet take no more records.
+        ledger.fill_reserve(if is_ample { ledger.segments.len().saturating_sub(1) } else { 0 });
+        Ok((ledger, found))
     }
 
-    /// As [`open`](Self::open), with segments of this length. A new ledger takes this salt, which must be
+    /// As [`open`](Self::open), with segments of this length, and without allocating a reserve. A new ledger takes this salt, which must be
     /// secret.
     ///
     /// # Errors
@@ -147,7 +163,11 @@ impl Ledger {
         // The state may be in the page cache only. Saving makes it durable, and records the end that was found.
         ledger.save()?;
         for file in unneeded {
-            ledger.retire(ledger.dir.join(&file.name), file.len)?;
+            let is_reserve = file_name::is_spare(&file.name) && file.name != file_name::spare(segment_bytes);
+            match ledger.dir.join(&file.name) {
+                path if is_reserve && file.len == segment_bytes => ledger.reserve.push(path),
+                path => ledger.retire(path, file.len)?,
+            }
         }
         // Prepares the next segment. If the disk is full, the append that needs the segment reports it.
         if ledger.spares.is_empty()
@@ -195,6 +215,8 @@ impl Ledger {
             active: None,
             blocks: Blocks::new(0),
             spares: Vec::new(),
+            reserve: Vec::new(),
+            files_min: 0,
             crc: 0,
         };
         let (mut needed, mut unneeded) = (Vec::new(), Vec::new());
@@ -432,7 +454,28 @@ impl Ledger {
         for segment in self.segments.drain(..unneeded).collect::<Vec<_>>() {
             self.retire(self.path(segment.number), segment.len)?;
         }
+        self.fill_reserve(0);
         Ok(())
+    }
+
+    fn files(&self) -> usize {
+        self.segments.len() + self.spares.len() + self.reserve.len()
+    }
+
+    /// Allocates files until the ledger has `extra` more than its minimum. A failure is left to the append that needs the file.
+    fn fill_reserve(&mut self, extra: usize) {
+        for number in 0..self.files_min + extra {
+            if self.files() >= self.files_min + extra {
+                return;
+            }
+            let path = self.dir.join(file_name::spare(number as u64));
+            if !self.spares.contains(&path) && !self.reserve.contains(&path) {
+                let Ok(spare) = create_spare(&*self.vfs, path, self.segment_bytes, false, None) else {
+                    return;
+                };
+                self.reserve.push(spare.path);
+            }
+        }
     }
 
     /// Keeps an unneeded file as a spare, or removes it.
@@ -441,28 +484,70 @@ impl Ledger {
             self.spares.push(path);
             return Ok(());
         }
-        let removed = self.vfs.remove_file(&path);
+        if len == self.segment_bytes && self.files() < self.files_min {
+            self.reserve.push(path);
+            return Ok(());
+        }
+        self.remove(&path)
+    }
+
+    fn remove(&self, path: &Path) -> Result<()> {
+        let removed = self.vfs.remove_file(path);
         removed.map_err(|e| Error::io(format!("cannot remove a used segment file={}", path.display()), e))
     }
 
     /// A file with room for `len` bytes.
     fn take_spare(&mut self, len: u64) -> Result<Spare> {
-        let capacity = len.max(self.segment_bytes);
-        let is_long = capacity > self.segment_bytes;
-        let Some(path) = self.spares.pop_if(|_| !is_long) else {
-            // Named after its length, which no other spare has. Zeros would double the cost of a long record.
-            let create =
-                |len| create_spare(&*self.vfs, self.dir.join(file_name::spare(len)), len, !is_long, None);
-            let short = self.segment_bytes / SHORT_PART;
-            return match create(capacity) {
-                Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => create(short),
+        if len > self.segment_bytes {
+            return self.create_long(len);
+        }
+        let capacity = self.segment_bytes;
+        if self.spares.is_empty()
+            && let Some(path) = self.reserve.last()
+        {
+            // Syncs are faster on blocks that were written before.
+            let file = self.open_spare(path)?;
+            write_zeros(&*file, 0..capacity, None).and_then(|()| file.sync_data()).map_err(|e| {
+                Error::io(format!("cannot prepare a spare segment file={}", path.display()), e)
+            })?;
+            self.spares.extend(self.reserve.pop());
+        }
+        let Some(path) = self.spares.pop() else {
+            let short = capacity / SHORT_PART;
+            return match self.create(capacity) {
+                Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => self.create(short),
                 created => created,
             };
         };
-        match self.vfs.open(&path, OpenMode::ReadWrite) {
-            Ok(file) => Ok(Spare { path, file, capacity }),
-            Err(e) => Err(Error::io(format!("cannot open a spare segment file={}", path.display()), e)),
+        Ok(Spare { file: self.open_spare(&path)?, path, capacity })
+    }
+
+    /// A file for a record that is longer than a segment. On a full disk it takes the space of unused files.
+    fn create_long(&mut self, len: u64) -> Result<Spare> {
+        let needed = len.div_ceil(self.segment_bytes) as usize;
+        match self.create(len) {
+            Err(e) if e.kind() == ErrorKind::DiskFull && needed <= self.reserve.len() + self.spares.len() => {
+                let unused = std::iter::from_fn(|| self.reserve.pop().or_else(|| self.spares.pop()));
+                let unused: Vec<_> = unused.take(needed).collect();
+                unused.iter().try_for_each(|path| self.remove(path))?;
+                // Some file systems free the blocks only when the removal is durable.
+                self.vfs.sync_dir(&self.dir).map_err(|e| {
+                    Error::io(format!("cannot sync the ledger dir={}", self.dir.display()), e)
+                })?;
+                self.create(len)
+            }
+            created => created,
         }
+    }
+
+    /// Creates a file that is named after its length, which no other spare has. Zeros would double the cost of a long record.
+    fn create(&self, len: u64) -> Result<Spare> {
+        create_spare(&*self.vfs, self.dir.join(file_name::spare(len)), len, len <= self.segment_bytes, None)
+    }
+
+    fn open_spare(&self, path: &Path) -> Result<Arc<dyn File>> {
+        let opened = self.vfs.open(path, OpenMode::ReadWrite);
+        opened.map_err(|e| Error::io(format!("cannot open a spare segment file={}", path.display()), e))
     }
 
     // ---- recovery: changes nothing on the disk ----

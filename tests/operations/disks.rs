@@ -1,5 +1,7 @@
 //! Room includes the disk: the log, the snapshots and the tier of one node, and the disks of its followers.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use crate::support::{
     Cluster, Node, Security, Site,
     book::noise,
@@ -132,6 +134,44 @@ fn overwrites_of_more_than_the_disks_of_the_followers_hold_are_never_refused() {
         };
         std::thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(overwrite)));
     });
+}
+
+/// The followers cannot apply the values that are in flight. That once cost the set its primary, and stopped deletes too.
+#[test]
+#[ignore = "needs file systems of its own: .ci/run full"]
+fn other_files_that_fill_both_followers_during_large_writes_stop_only_producers() {
+    // Each delete is a commit of its own, and openraft queues only 1,024 by default.
+    const DELETES: usize = 1200;
+    let nodes = Cluster::plan(&Site::new().with_disks(600), &[3], &[SEGMENTS]).start();
+    let primary = nodes.primary();
+    let (at, value, written) = (nodes[primary].at, noise(1, 3_000_000), AtomicUsize::new(0));
+    let mut client = at.connect();
+    let pairs = String::from_iter((0..DELETES).map(|number| format!(" {number} v")));
+    assert_eq!(client.say(&format!("MSET{pairs}")).to_string(), "+OK");
+    assert_eq!(client.say("RPUSH jobs a b").int(), 2);
+    let produce = |key: &[u8]| {
+        let mut client = at.connect();
+        let replies = (0..200).map(|_| client.run(&[b"SET", key, &value]).to_string());
+        replies
+            .inspect(|_| _ = written.fetch_add(1, Relaxed))
+            .find(|reply| reply != "+OK")
+            .unwrap_or_default()
+    };
+    std::thread::scope(|scope| {
+        let producers = [b"a", b"b", b"c", b"d"].map(|key| scope.spawn(move || produce(key)));
+        eventually(|| written.load(Relaxed) >= 8);
+        for disk in [1, 2].map(|turn| nodes[(primary + turn) % 3].disk()) {
+            scope.spawn(|| disk.fill());
+        }
+        for refusal in producers.map(|producer| producer.join().unwrap()) {
+            assert!(refusal.starts_with("-MISCONF no space"), "{refusal}");
+        }
+    });
+    assert_eq!(client.say("LMOVE jobs active LEFT LEFT").text(), "a");
+    (0..DELETES).for_each(|number| assert_eq!(client.say(&format!("DEL {number}")).to_string(), ":1"));
+    nodes.iter().for_each(|node| node.disk().free());
+    eventually(|| set(&mut client, 0) == "+OK");
+    nodes.iter().for_each(|node| eventually(|| node.say("EXISTS 0 1 active") == ":2"));
 }
 
 #[test]

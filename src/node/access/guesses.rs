@@ -3,7 +3,7 @@
 //! A repeated guess teaches an attacker nothing, so it counts once. A client with an outdated password therefore does not lock out
 //! the others behind its address.
 
-use std::{collections::HashSet, net::IpAddr, time::Duration, hash::BuildHasher};
+use std::{collections::HashSet, hash::BuildHasher, net::IpAddr, time::Duration};
 
 use super::throttle::Throttle;
 use crate::{

@@ -3,7 +3,12 @@
 //! The generic cell rate algorithm (ITU-T I.371) stores one instant per client: the time up to which its events are paid for.
 //! Unlike with the limiters of libraries, an event can be checked first and counted later.
 
-use std::{collections::HashMap, hash::{Hash, BuildHasher}, sync::atomic::{AtomicU32, Ordering}, time::Duration};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, Hash},
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use crate::sync::Mutex;
 

@@ -17,7 +17,14 @@ use super::{
     upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS, FORMAT_ZONES},
     users::{Users, json_len},
 };
-use crate::{node::{error::{Code, Error, Result}, storage::policy::Policy}, placement::{Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy, FIRST}, sync::MutexGuard};
+use crate::{
+    node::{
+        error::{Code, Error, Result},
+        storage::policy::Policy,
+    },
+    placement::{FIRST, Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy},
+    sync::MutexGuard,
+};
 
 /// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
 const GROWN_LEN_MAX: usize = CONFIG_LEN_MAX - (8 << 10);

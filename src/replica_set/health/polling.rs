@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use emberkeep_storage::UnixMillis;
+use emberkeep_storage::{Lsn, UnixMillis};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::Instant,
@@ -43,14 +43,17 @@ pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
     }
 }
 
-/// Makes the engine refuse producers before its followers are full, so that they still take deletes.
+/// Makes the engine refuse producers before its followers are full, and hold them back while the followers lag. So the followers
+/// still take deletes.
 fn limit_to_quorum(handlers: &PeerHandlers) {
     let (voters, progress) = (handlers.consensus.voters(), handlers.consensus.progress());
     let is_copying = |id: &u64| progress.get(id).is_some_and(|known| known.answers && known.behind.is_none());
     let able = voters.iter().copied().filter(|id| !is_copying(id));
     // This member completes the quorum.
-    let capacity = handlers.links.reports.capacity_of(voters.len() / 2, able);
+    let capacity = handlers.links.reports.capacity_of(voters.len() / 2, able.clone());
     handlers.node.engine().set_peers_capacity(capacity);
+    // This comes second, so that producers that were held for full followers are refused.
+    handlers.data.apply_lag.note_applied(handlers.links.reports.applied_by(voters.len() / 2, able).map(Lsn));
 }
 
 /// Decodes a report that was made between two readings of the system clock.
@@ -65,7 +68,7 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
     let clock = || handlers.node.engine().moment().now();
     let mut run = None;
     loop {
-        let asked_at = Instant::now();
+        let (asked_at, mut has_answered) = (Instant::now(), false);
         if let Some(member) = handlers.consensus.members().remove(&id) {
             let (http, asked) = (links.address(id, &member), clock());
             let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
@@ -91,7 +94,8 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
             if is_refused || has_restarted {
                 handlers.consensus.note_gone(id);
             }
-            if answer.is_ok() {
+            has_answered = answer.is_ok();
+            if has_answered {
                 // A connection takes up to five round trips, which an election has no time for.
                 [Lane::Signals, Lane::Entries]
                     .into_iter()
@@ -100,6 +104,10 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
             links.reports.note(id, http, asked_at, answer);
             limit_to_quorum(&handlers);
         }
-        ticks(REPORT_EVERY.saturating_sub(asked_at.elapsed())).await;
+        tokio::select! {
+            biased;
+            () = ticks(REPORT_EVERY.saturating_sub(asked_at.elapsed())) => {}
+            () = handlers.data.apply_lag.wants_report(), if has_answered => {}
+        }
     }
 }

@@ -37,7 +37,8 @@ pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
     loop {
         // The note comes first, so that a removal which the status has shown survives a crash.
         if is_noted != is_removed && !node.storage().is_memory_only() {
-            let (storage, text) = (node.storage().clone(), if is_removed { own.clone() } else { String::new() });
+            let (storage, text) =
+                (node.storage().clone(), if is_removed { own.clone() } else { String::new() });
             let mut write = pin!(run_blocking(move || Ok(storage.write_note(NOTE, &text))));
             let written = match timeout(handlers.consensus.timing().election, &mut write).await {
                 Ok(written) => written,

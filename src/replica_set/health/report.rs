@@ -208,19 +208,43 @@ impl Reports {
     /// The most data for which `needed` of these members have room. Those that are silent or cannot store writes for another
     /// reason do not count. `None`: no limit is known, or too few are left.
     pub fn capacity_of(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
+        self.reached_by(needed, members, |report| match report.disk {
+            disk if disk.is_full => Some(0),
+            disk if disk.is_blocked(self.timing) => None,
+            _ => Some(report.disk_capacity.unwrap_or(u64::MAX)),
+        })
+    }
+
+    /// The last frame that `needed` of these members have applied. Those that are silent or cannot store writes do not count, and
+    /// one that has no known capacity or reloads its data is never behind. `None`: none of them can be behind, or too few are left.
+    pub fn applied_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
+        self.reached_by(needed, members, |report| {
+            let can_store = !report.disk.is_full && !report.disk.is_blocked(self.timing);
+            can_store.then(|| {
+                if report.disk_capacity.is_none() || report.is_resigning { u64::MAX } else { report.applied }
+            })
+        })
+    }
+
+    /// The highest number that the reports of `needed` working members reach. `u64::MAX` stands for no limit.
+    fn reached_by(
+        &self,
+        needed: usize,
+        members: impl IntoIterator<Item = u64>,
+        number: impl Fn(&Report) -> Option<u64>,
+    ) -> Option<u64> {
         let known = self.lock();
-        let capacity = |id| {
+        let of_member = |id| {
             let answered = known.get(&id).filter(|known| known.error.is_none())?.answered.as_ref()?;
             match &answered.report {
                 Some(report) if report.halted.is_some() || report.fault.is_some() => None,
-                Some(report) if report.disk.is_full => Some(0),
-                Some(report) if report.disk.is_blocked(self.timing) => None,
-                report => Some(report.as_ref().and_then(|report| report.disk_capacity).unwrap_or(u64::MAX)),
+                Some(report) => number(report),
+                None => Some(u64::MAX),
             }
         };
-        let mut capacities = Vec::from_iter(members.into_iter().filter_map(capacity));
-        capacities.sort_unstable();
-        capacities.into_iter().nth_back(needed.checked_sub(1)?).filter(|capacity| *capacity != u64::MAX)
+        let mut numbers = Vec::from_iter(members.into_iter().filter_map(of_member));
+        numbers.sort_unstable();
+        numbers.into_iter().nth_back(needed.checked_sub(1)?).filter(|number| *number != u64::MAX)
     }
 
     /// The zone in the last answer of a member. `None`: it has never answered.
@@ -335,6 +359,21 @@ mod tests {
         assert_eq!(after(r#"{"durable":100,"durable_term":5}"#), (5, 100));
         assert_eq!(after(r#"{"durable":50,"durable_term":4}"#), (5, 100));
         assert_eq!(after(r#"{"durable":900}"#), (5, 900));
+    }
+
+    #[test]
+    fn a_full_follower_or_one_of_an_older_release_holds_no_producer_back() {
+        let at = |applied| Report { applied, disk_capacity: Some(1), ..Report::default() };
+        let beside_a_slow_one = |report| {
+            let reports = Reports::new(Timing::default());
+            reports.note(1, String::new(), Instant::now(), Ok(Some(at(10))));
+            reports.note(2, String::new(), Instant::now(), Ok(Some(report)));
+            [1, 2].map(|needed| reports.applied_by(needed, [1, 2]))
+        };
+        let disk = Disk { is_full: true, ..Disk::default() };
+        assert_eq!(beside_a_slow_one(at(90)), [Some(90), Some(10)]);
+        assert_eq!(beside_a_slow_one(Report { disk, ..at(90) }), [Some(10), None]);
+        assert_eq!(beside_a_slow_one(Report { disk_capacity: None, ..at(5) }), [None, Some(10)]);
     }
 
     #[test]

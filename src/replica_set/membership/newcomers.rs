@@ -193,7 +193,7 @@ impl PeerHandlers {
     /// Reports a member as an operation. Returns its progress, and what keeps it from following the log.
     fn observe(&self, id: u64, replaces: &BTreeSet<u64>, facts: &Facts) -> (Progress, Option<String>) {
         let begin = || {
-            let (new, operations) = (facts.name(id), &self.node.operations);
+            let (new, operations) = (facts.name(id), &self.node.monitor().operations);
             CatchUp::new(match replaces.iter().max_by_key(|old| facts.voters.contains(old)) {
                 Some(old) => operations
                     .begin(Kind::ReplaceMember, format!("replacing {} with {new}", facts.name(*old))),

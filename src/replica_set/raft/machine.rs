@@ -64,6 +64,10 @@ pub trait Data: Send + Sync + 'static {
     /// Whether the engine of this member has proposed this committed group, and writes it itself. If so, lets it continue.
     /// Does not block.
     fn writes_itself(&self, term: u64, group: &Group) -> bool;
+    /// Whether `apply` waits for room on a full disk. Does not block.
+    fn awaits_room(&self) -> bool {
+        false
+    }
     /// The ledger of this member has synced the group of this term that ends with the frame `last`. Does not block.
     fn synced(&self, _term: u64, _last: u64) {}
 
@@ -115,6 +119,11 @@ impl Shared {
             shared.data.catch_up(&source.member, source.last)
         })
         .await
+    }
+
+    /// See [`Data::awaits_room`].
+    pub(super) fn awaits_room(&self) -> bool {
+        self.data.awaits_room()
     }
 
     /// See [`Data::time`].

@@ -162,6 +162,8 @@ pub(crate) fn config(timing: Timing) -> Arc<Config> {
         // `purge_if_large` purges by bytes. openraft can only count entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
+        // Each commit queues a command, and a full queue stops the member. One that waits for room must still store entries.
+        state_machine_channel_size: Some(1 << 20),
         ..Config::default()
     };
     Arc::new(config.validate().expect("the election timeout was validated"))

@@ -55,6 +55,22 @@ fn restarts_on_a_nearly_full_disk_continue_in_short_segments() {
     }
 }
 
+#[test]
+fn the_reserve_takes_short_and_long_records_after_other_files_have_filled_the_disk() {
+    let disk = empty_disk();
+    let open = || Ledger::open_with(Arc::new(disk.clone()), Path::new(DIR), 64 << 10, 1).unwrap();
+    let (mut ledger, _) = open();
+    ledger.files_min = 5;
+    ledger.fill_reserve(0);
+    disk.set_capacity(Some(disk.tree().iter().map(|(_, len)| len).sum()));
+    for (index, len) in (1..).zip([60_000, 60_000, 100_000, 60_000]) {
+        ledger.append(&[entry(index, len)]).unwrap();
+    }
+    assert_eq!(ledger.append(&[entry(5, 60_000)]).unwrap_err().kind(), ErrorKind::DiskFull);
+    drop(ledger);
+    assert_eq!(indexes(&open().1), [1, 2, 3, 4]);
+}
+
 // ---- against a model ----
 
 #[derive(Clone, Debug)]

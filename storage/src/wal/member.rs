@@ -67,6 +67,14 @@ impl Wal {
         Ok(())
     }
 
+    /// Sets whether writes that add data wait for the followers.
+    pub(crate) fn hold_producers(&self, holds: bool) {
+        self.staging.admission(|admission| admission.holds_producers = holds);
+        if !holds {
+            self.staging.wake_for_room();
+        }
+    }
+
     /// Appended frames that never reached the log.
     pub(crate) fn losses(&self) -> &Losses {
         &self.shared.losses

@@ -6,7 +6,14 @@
 //!
 //! Not here: what a server does with a copy (`cli::serve::copies`).
 
-use std::{fs::{self, Metadata}, io::{self, Write as _}, os::unix::fs::{lchown, MetadataExt}, path::Path, sync::Arc, time::SystemTime};
+use std::{
+    fs::{self, Metadata},
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt, lchown},
+    path::Path,
+    sync::Arc,
+    time::SystemTime,
+};
 
 use emberkeep_storage::{
     ErrorKind, ORIGIN_FILE,

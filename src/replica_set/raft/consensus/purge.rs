@@ -17,6 +17,8 @@ const LAG_BYTES_MAX: u64 = 40 << 20;
 const LAG_BYTES_AFTER: u64 = 32 << 20;
 /// A follower takes no entries while it holds this much, and could purge.
 const BACKLOG_BYTES_MAX: u64 = 48 << 20;
+/// The same limit while the data wait for room on a full disk. Deletes then commit in the reserved files of the ledger.
+const BACKLOG_BYTES_WHEN_FULL: u64 = 80 << 20;
 
 impl Consensus {
     /// Syncs the data and purges old entries, if the entries use too much memory.
@@ -57,11 +59,16 @@ impl Consensus {
 
     /// Whether the data, or their sync, are so far behind that more entries would only fill the memory.
     pub(super) fn has_backlog(&self) -> bool {
-        self.log.bytes() > BACKLOG_BYTES_MAX && {
+        self.log.bytes() > BACKLOG_BYTES_MAX && (self.is_backlog_at_limit() || !self.data.awaits_room()) && {
             let metrics = self.raft.metrics();
             let now = metrics.borrow_watched();
             now.snapshot < now.local_committed
         }
+    }
+
+    /// Whether this member takes no more entries even for a full disk.
+    pub(crate) fn is_backlog_at_limit(&self) -> bool {
+        self.log.bytes() > BACKLOG_BYTES_WHEN_FULL
     }
 
     /// Syncs the data, so that the entries up to here are not needed any more.

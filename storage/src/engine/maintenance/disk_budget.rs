@@ -51,6 +51,12 @@ impl Engine {
         self.core.disk.peers_capacity.store(capacity.unwrap_or(UNLIMITED), Relaxed);
     }
 
+    /// While this is set, writes that add data fail with `Overloaded`, and [`ready`](Self::ready) waits. Deletes and consumers
+    /// continue. A primary uses it to bound what its followers must store before they can report a full disk.
+    pub fn hold_producers(&self, holds: bool) {
+        self.core.wal.hold_producers(holds);
+    }
+
     /// Whether the data has reached [the capacity of the followers](Self::set_peers_capacity).
     pub fn are_peers_full(&self) -> bool {
         self.core.are_peers_full()

@@ -104,6 +104,8 @@ pub(crate) struct Admission {
     pub space: Space,
     /// The full disk has refused even a delete, and no segment was prepared since.
     pub is_reserve_used_up: bool,
+    /// Writes that add data wait, because the followers are behind.
+    pub holds_producers: bool,
     /// Bytes of all permits.
     pub(super) reserved: u64,
     /// Length of the segment that is ready for one large frame.
@@ -131,6 +133,7 @@ impl Admission {
             spares,
             space: Space::Free,
             is_reserve_used_up: false,
+            holds_producers: false,
             reserved: 0,
             own_ready: None,
             surplus: Vec::new(),
@@ -155,6 +158,9 @@ impl Admission {
     ) -> Result<(u64, Option<u64>)> {
         if self.closed {
             return Err(Error::new(ErrorKind::Closed, "the engine is closed"));
+        }
+        if self.holds_producers && urgency == Urgency::Write {
+            return Err(overloaded("followers"));
         }
         // Each of the frames may begin a group, which begins with a Mark.
         let bytes = frame + extra + 2 * MARK_FRAME_LEN;
