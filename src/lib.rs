@@ -12,7 +12,7 @@
 //! * [`config`]: settings; [`name`]: everything that a rename of the product changes
 //! * [`observe`]: the log and the report at the start; [`metrics`]: the list of all metrics
 //! * [`system`]: facts from the operating system about memory and the machine; [`rdb`]: dump files of Redis
-//! * `reports`: the replies that the server writes and the tools read
+//! * `replies`: the replies that the server writes and the tools read
 //! * `sync`: locks without poisoning; `memory`: keeps the process within its memory
 //!
 //! [`tool`] is not part of the server: it examines a server, or its data, from outside. `compat` keeps the names of
@@ -35,7 +35,7 @@ pub mod placement;
 pub mod rdb;
 pub mod replica_set;
 pub mod replication;
-mod reports;
+mod replies;
 pub mod resp;
 mod service;
 mod settings;

@@ -13,7 +13,7 @@ use crate::{
     },
     name,
     node::{Fsync, Node},
-    reports::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
+    replies::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
     system,
 };
 

@@ -55,15 +55,6 @@ pub(crate) struct DumpFile {
     pub skips_stop: AtomicBool,
 }
 
-/// Settings are compared, and the state is not.
-impl PartialEq for DumpFile {
-    fn eq(&self, other: &DumpFile) -> bool {
-        (&self.path, &self.aof, self.read_by) == (&other.path, &other.aof, other.read_by)
-    }
-}
-
-impl Eq for DumpFile {}
-
 /// The saves of this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Saves {

@@ -11,7 +11,7 @@ use crate::{
         stream::StreamId,
         transaction::{Aborted, Refused},
     },
-    reports::marks::REPLY_TOO_LONG,
+    replies::marks::REPLY_TOO_LONG,
 };
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";

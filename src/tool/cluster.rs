@@ -15,7 +15,7 @@ use crate::{
         error::{Error, Result},
         upgrade::{FORMAT_COLLECTIONS, describe_format},
     },
-    reports::{
+    replies::{
         cluster::{Autoscale, Cluster, ListedNode, ListedSet, Member, SlotMove, Status},
         node::{AnyVerdict, Lag},
     },

@@ -26,7 +26,7 @@ use tokio::{
 use super::crash_test::server::{Server, peer_flags};
 use crate::{
     node::error::{Code, Error, Result},
-    reports::cluster::Status,
+    replies::cluster::Status,
 };
 
 /// Gives a node the process id of this command.

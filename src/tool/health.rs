@@ -12,7 +12,7 @@ use crate::{
         error::{Code, Error, Result},
         finding::Severity,
     },
-    reports::node::{AnyVerdict, Check, Health, Problem},
+    replies::node::{AnyVerdict, Check, Health, Problem},
 };
 
 /// A server that does not reply for this long is not healthy.

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::node::{ask, read};
 use crate::{
     node::error::{Error, Result},
-    reports::node::{ApiKey, ApiKeys, CreatedKey},
+    replies::node::{ApiKey, ApiKeys, CreatedKey},
 };
 
 const TARGET: &str = "/v1/api-keys";

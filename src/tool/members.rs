@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     node::error::{Code, Error, Result},
-    reports::cluster::{Member, Status},
+    replies::cluster::{Member, Status},
 };
 
 /// A frozen node keeps its connections open, so the next one is asked after this time.

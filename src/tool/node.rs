@@ -13,7 +13,7 @@ use crate::{
     config::units::{show_bytes, show_span},
     name,
     node::error::{Code, Error, Result},
-    reports::{
+    replies::{
         cluster::Status,
         node::{Lag, Problem, Promotion, Replication},
     },

@@ -20,7 +20,7 @@ use crate::{
         operations::Kind,
     },
     placement::zone_policy::ZonePolicy,
-    reports::cluster::{ListedNode, Member, Recovery, Seat, SeatLag, SetReport, Status, Zones},
+    replies::cluster::{ListedNode, Member, Recovery, Seat, SeatLag, SetReport, Status, Zones},
 };
 
 const POLL: Duration = Duration::from_millis(200);

@@ -21,7 +21,7 @@ use crate::{
         role::{Formed, Member},
     },
     placement::{Advertised, FIRST, Slots, zone_policy::ZonePolicy},
-    reports::cluster::SetReport,
+    replies::cluster::SetReport,
 };
 
 /// The lost site may still hold elections. That site's terms stay below the new ones, so that no version names two values.

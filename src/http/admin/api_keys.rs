@@ -19,7 +19,7 @@ use crate::{
         error::Error,
         text::percent_decoded,
     },
-    reports::node::{ApiKey, ApiKeys, CreatedKey},
+    replies::node::{ApiKey, ApiKeys, CreatedKey},
 };
 
 /// The longest body, which is far more than a name and a prefix need.

@@ -21,7 +21,7 @@ use crate::{
         upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
     },
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
-    reports::cluster::{self as report, Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
+    replies::cluster::{self as report, Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
 };
 
 /// The zones of each set, by its number.

@@ -24,7 +24,7 @@ use crate::{
         role_name,
     },
     placement::Placement,
-    reports::{cluster::Status as ClusterStatus, node::AnyVerdict},
+    replies::{cluster::Status as ClusterStatus, node::AnyVerdict},
 };
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {

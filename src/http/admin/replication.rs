@@ -13,7 +13,7 @@ use crate::{
         replication::{self, AGE_UNKNOWN, Link, Upstream},
         role_name,
     },
-    reports::node::{Lag, Primary, Promotion, Replica, Replication},
+    replies::node::{Lag, Primary, Promotion, Replica, Replication},
 };
 
 pub(crate) async fn get(State(app): Shared) -> Result<Response> {

@@ -15,7 +15,7 @@ use crate::{
     },
     name,
     node::{Codec, CodecStats, CompressionStats, Settings, Status, policy_name, role_name},
-    reports::node::{AnyVerdict, Check, Health, status_name},
+    replies::node::{AnyVerdict, Check, Health, status_name},
 };
 
 pub(crate) async fn root(State(app): Shared, request: Request) -> Result<Response> {

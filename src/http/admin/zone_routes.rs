@@ -17,7 +17,7 @@ use crate::{
     },
     node::error::{Code, Error},
     placement::zone_policy::{ZonePolicy, parse_zone},
-    reports::cluster::Recovery,
+    replies::cluster::Recovery,
 };
 
 pub(crate) async fn set(State(app): Shared, request: Request) -> Result<Response> {

@@ -29,7 +29,7 @@ use crate::{
         timing::Timing,
         zones::layout::Layout,
     },
-    reports::{self, cluster::SetStatus},
+    replies::{self, cluster::SetStatus},
 };
 
 /// A member is fit to take over if its disk is this many times faster.
@@ -393,7 +393,7 @@ impl Facts {
         sorted.sort_by_key(|(id, member)| (self.layout.zones.get(id), &member.name));
         let node = |(id, member): (&u64, &Member)| {
             let Condition { state, problem, lag } = members.remove(id).unwrap_or_default();
-            reports::cluster::Member {
+            replies::cluster::Member {
                 id: member.name.clone(),
                 uid: Some(uid(*id)),
                 url: Some(member.http.clone()),
@@ -403,7 +403,7 @@ impl Facts {
                 votes: Some(self.voters.contains(id)),
                 state: json!(state).as_str().expect("a state is a name").to_owned(),
                 problem,
-                lag: lag.map(|Lag { frames, bytes, ms }| reports::node::Lag { frames, bytes, ms: Some(ms) }),
+                lag: lag.map(|Lag { frames, bytes, ms }| replies::node::Lag { frames, bytes, ms: Some(ms) }),
             }
         };
         json!(SetStatus {

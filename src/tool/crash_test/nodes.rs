@@ -17,7 +17,7 @@ use super::{
     random::Random,
     server::{Server, peer_flags},
 };
-use crate::reports::cluster::Status;
+use crate::replies::cluster::Status;
 
 /// Ports below the ephemeral ones. Another program could get an ephemeral port while its node is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;

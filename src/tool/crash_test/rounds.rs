@@ -33,7 +33,7 @@ use crate::{
         Fsync,
         error::{Code, Error, Result},
     },
-    reports::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
+    replies::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
 };
 
 /// The longest values of a usual round, and of one that makes the log rotate.

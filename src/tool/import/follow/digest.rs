@@ -7,7 +7,7 @@ use emberkeep_storage::limits::DEADLINE_MAX;
 
 use crate::{
     node::skew::Skew,
-    reports::marks::REPLY_TOO_LONG,
+    replies::marks::REPLY_TOO_LONG,
     tool::import::{
         connection::{Connection, Trouble},
         refusal::is_temporary,
