@@ -28,31 +28,31 @@ const PAGE_LEN: usize = 1000;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Element {
-    /// Of a list.
+    /// An element of a list.
     Value(Bytes),
-    /// Of a hash.
+    /// A field of a hash.
     Field {
-        /// Its name.
+        /// The name of the field.
         name: Bytes,
-        /// Its value.
+        /// The value of the field.
         value: Bytes,
-        /// When it expires, by the clock of the server. `None`: never.
+        /// When the field expires, by the clock of the server. `None`: never.
         expires_at: Option<SystemTime>,
     },
-    /// Of a set.
+    /// A member of a set.
     Member(Bytes),
-    /// Of a sorted set.
+    /// A member of a sorted set, with its score.
     Scored {
         /// The member.
         member: Bytes,
-        /// May be infinite, and is never NaN.
+        /// The score. May be infinite, and is never NaN.
         score: f64,
     },
-    /// Of a stream.
+    /// An entry of a stream.
     Entry {
-        /// `MILLIS-SEQ`.
+        /// The id of the entry, as `MILLIS-SEQ`.
         id: String,
-        /// Each name with its value.
+        /// The name and the value of each field.
         fields: Vec<(Bytes, Bytes)>,
     },
 }
@@ -65,7 +65,7 @@ pub struct Page {
     pub data_type: DataType,
     /// The number of elements in the whole collection.
     pub len: u64,
-    /// As [`Entry::version`](crate::Entry::version).
+    /// The version of the collection, like [`Entry::version`](crate::Entry::version).
     pub version: u64,
     /// The elements of this page, in order for a list, a sorted set or a stream. A page may have none although more follow.
     pub elements: Vec<Element>,
@@ -106,7 +106,7 @@ struct JsonElement<'a> {
     member64: Option<String>,
     value: Option<String>,
     value64: Option<String>,
-    /// As text: `serde_json` may round a number wrongly in its last digit.
+    /// Kept as text, because `serde_json` may round a number wrongly in its last digit.
     #[serde(borrow)]
     score: Option<&'a RawValue>,
     expires_at: Option<u64>,

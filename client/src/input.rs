@@ -4,7 +4,7 @@
 
 use std::{env, ffi::OsString, fs::File, io::Read, path::Path};
 
-/// The longest file of settings, of a secret, or of certificates.
+/// The maximum size of a file with settings, a secret or certificates.
 pub const FILE_LEN_MAX: u64 = 4 << 20;
 /// The UTF-8 byte order mark, which some editors put at the start of a file.
 pub const BOM: &[u8] = b"\xef\xbb\xbf";
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_kinds_are_named_and_text_is_none() {
+    fn utf_16_and_gzip_are_detected_and_plain_text_is_not() {
         assert_eq!(kind_of(b"\xff\xfep\0o\0r\0t\0"), kind_of(b"p\0o\0r\0t\0"));
         assert!(kind_of(b"\xfe\xff\0p\0o").unwrap().contains("UTF-16"));
         assert!(kind_of(b"\x1f\x8b\x08\0").unwrap().contains("gzip"));

@@ -41,7 +41,8 @@ impl Cache {
         self.touch_under(key.as_ref(), ttl, Condition::Always).await
     }
 
-    /// As [`touch`](Self::touch), if the entry has this version. It gets a new one. This renews a lock that is still held.
+    /// Like [`touch`](Self::touch), but only if the entry has this version. The entry gets a new version. Use it to renew a lock
+    /// that is still held.
     ///
     /// # Errors
     /// Also `Conflict`, if the entry has another version or is gone.

@@ -19,7 +19,7 @@ const HELD_MAX: usize = 100_000;
 /// How a file is read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules<'r> {
-    /// The dump before the commands must be there.
+    /// Whether the file must begin with a dump.
     pub has_dump: bool,
     /// Redis logs a command under the name that its client used, or under the original one.
     pub renames: &'r Renames,
@@ -31,9 +31,9 @@ pub(super) struct Rules<'r> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Whole,
-    /// Within a command or a transaction, which is left out.
+    /// The file ends within a command or a transaction, which is skipped.
     Cut,
-    /// With this many bytes that are left out.
+    /// The file ends with this many damaged bytes, which are skipped.
     Damaged(u64),
 }
 
@@ -56,7 +56,7 @@ fn store_holding(
         Dump::new(&mut *input)?.store(sink, |error| error, |_| {})?;
     }
     let (mut batch, mut commands) = (Batch::default(), Commands::default());
-    // Both are about the open transaction.
+    // The number of buffered commands of the open transaction, and whether its `EXEC` was found.
     let (mut held, mut has_exec) = (0, false);
     // A pipe has no position.
     let start = input.stream_position().ok();
@@ -123,7 +123,7 @@ fn next(input: &mut (impl BufRead + Seek), commands: &mut Commands, renames: &Re
     }
 }
 
-/// Whether the open transaction ends. Leaves the position as it was.
+/// Whether the open transaction has an `EXEC`. Restores the file position.
 fn finds_exec(input: &mut (impl BufRead + Seek), renames: &Renames) -> io::Result<bool> {
     let start = input.stream_position().map_err(|_| {
         io::Error::other(format!(

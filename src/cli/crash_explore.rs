@@ -18,7 +18,7 @@ use crate::{
 };
 
 const BROKEN: u8 = 6;
-/// Enough to have seen every kind of scenario.
+/// The default number of images, enough to cover every kind of scenario.
 const IMAGES: u64 = 100_000;
 
 pub(super) const ABOUT: &str = "\

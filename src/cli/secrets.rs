@@ -65,7 +65,7 @@ pub(super) fn usage_message(mut error: clap::Error, argv: &[OsString]) -> String
     without_logins(error.to_string(), argv)
 }
 
-/// An unknown name without the rest of its word, which may be a value behind a wrong separator.
+/// Redacts what follows an unknown name in the same word, because it may be a value after a wrong separator.
 pub(super) fn name_only(word: &str) -> String {
     let end = word.bytes().position(|byte| !is_of_name(byte)).unwrap_or(word.len());
     let end = word[..end].find(SETTINGS[0]).map_or(end, |at| at + SETTINGS[0].len());

@@ -33,12 +33,12 @@ impl UrlFlag {
         self.url.is_some()
     }
 
-    /// The health check of a container is about its own server, whatever `EMBERKEEP_URL` names.
+    /// Defaults to the local server, whatever `EMBERKEEP_URL` names, as the health check of a container requires.
     pub(super) fn or_own_server(self) -> Result<Address> {
         self.url.map(Ok).or_else(own_server).unwrap_or_else(default)
     }
 
-    /// For a tool that also takes the address as an argument.
+    /// Resolves the address for a tool that also accepts it as an argument.
     pub(super) fn or_argument(self, argument: Option<Address>) -> Result<Address> {
         match argument {
             Some(_) if self.url.is_some() => {
@@ -67,7 +67,7 @@ fn own_server() -> Option<Result<Address>> {
     (bind.is_some() || port.is_some()).then(|| local(bind, port))
 }
 
-/// Kubernetes sets `EMBERKEEP_PORT=tcp://…` for a service of that name.
+/// Reads an environment variable. Ignores `tcp://…`, which Kubernetes puts in `EMBERKEEP_PORT` for a service of that name.
 fn variable(name: &str) -> Option<String> {
     emberkeep_client::input::variable(name)?.into_string().ok().filter(|value| !value.starts_with("tcp://"))
 }
@@ -76,7 +76,7 @@ fn variable(name: &str) -> Option<String> {
 #[derive(Clone, Debug)]
 pub(super) enum RedisPort {
     At(RedisAddress),
-    /// The node at this HTTP address is asked for it.
+    /// The HTTP address of a node, which is asked for its Redis port.
     Of(Address),
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Status<Set = SetStatus> {
     pub own_name: String,
     pub replica_set: bool,
     pub verdict: Option<AnyVerdict>,
-    /// Release 0.2.0 lists no operations.
+    /// The operations. `None` from release 0.2.0, which lists none.
     pub operations: Option<Vec<Operation>>,
     pub format_version: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,7 +46,7 @@ impl Status {
 pub(crate) struct SetStatus {
     pub primary: Option<String>,
     pub term: Option<u64>,
-    /// A node that is a whole set of a cluster lists no members.
+    /// The members. A node that forms a whole set of a cluster lists none.
     pub nodes: Option<Vec<Member>>,
     pub removed: bool,
     pub writable: Option<bool>,
@@ -63,7 +63,7 @@ pub(crate) struct Member {
     pub redis: Option<String>,
     pub role: String,
     pub zone: Option<String>,
-    /// Releases without zones do not report the vote.
+    /// Whether the member votes. Releases without zones do not report it.
     pub votes: Option<bool>,
     pub state: String,
     pub problem: Option<String>,
@@ -88,7 +88,7 @@ pub(crate) struct ListedSet {
     pub weight: u32,
     pub slots: usize,
     pub ranges: String,
-    /// The primary comes first.
+    /// The nodes of the set, with the primary first.
     pub nodes: Vec<ListedNode>,
 }
 
@@ -106,7 +106,7 @@ pub(crate) struct ListedNode {
     pub seat: Option<Seat>,
 }
 
-/// The part that a node has in the zones of its set.
+/// The role of a node in the zones of its set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Seat {
     pub zone: Option<String>,
@@ -170,7 +170,7 @@ pub(crate) struct Recovery {
 #[serde(default)]
 pub(crate) struct SetReport {
     pub set: u16,
-    /// The number of its members in the zone, and of those that answer.
+    /// The number of the set's members in the zone, and how many of them answer.
     pub members: usize,
     pub answering: usize,
     /// The member with the longest log. A lost set has none.

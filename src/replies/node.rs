@@ -27,7 +27,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// An unknown status counts as `Ok`.
+    /// The health status. An unknown status counts as `Ok`.
     pub fn status(&self) -> Status {
         [Status::Warn, Status::Fail]
             .into_iter()
@@ -99,7 +99,7 @@ pub(crate) struct Replica {
     pub lag: Lag,
 }
 
-/// What a node lacks. A lag is never a difference of LSNs, which have gaps.
+/// How far a node is behind. A lag is never a difference of LSNs, which have gaps.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Lag {

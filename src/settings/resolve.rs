@@ -18,15 +18,15 @@ use crate::{
 };
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
-/// A snapshot reads and writes all cold values.
+/// The interval is longer with a tier, because a snapshot reads and writes all cold values.
 const CHECKPOINT_INTERVAL_WITH_TIER: Duration = Duration::from_secs(24 * 3600);
 /// If this variable is 1, a server with a log has a tier to which everything spills, so that any test suite can run on cold values.
 const SPILL_ALL: &str = "EMBERKEEP_TEST_SPILL_ALL";
 /// Without a limit of all data, `--max-replay` defaults to the most that a node should hold.
 const MAX_REPLAY_WITHOUT_LIMIT: u64 = 200 << 30;
-/// A startup holds a whole log segment in memory. So below this resident limit …
+/// Below this resident limit, segments default to `SMALL_SEGMENT`, because a startup holds a whole segment in memory.
 const SMALL_RESIDENT: u64 = 512 << 20;
-/// … segments have this length.
+/// The default segment size below `SMALL_RESIDENT`.
 const SMALL_SEGMENT: u64 = 16 << 20;
 
 impl Config {
@@ -98,7 +98,7 @@ impl Config {
             }
         }
         engine.segment_bytes = inputs.segment_size.unwrap_or(engine.segment_bytes);
-        // The engine requires at least one segment for both.
+        // The engine requires both limits to be at least one segment.
         engine.checkpoint_bytes =
             inputs.checkpoint_size.unwrap_or(engine.checkpoint_bytes.max(engine.segment_bytes));
         engine.max_replay_bytes =

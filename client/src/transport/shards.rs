@@ -10,7 +10,7 @@ const REDIRECTS: [&str; 5] = ["MOVED ", "ASK ", "TRYAGAIN ", "CLUSTERDOWN ", "RE
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shards {
     nodes: Vec<Address>,
-    /// For each slot its place in `nodes`.
+    /// For each slot, the index of its primary in `nodes`.
     owners: Vec<Option<usize>>,
 }
 
@@ -34,7 +34,7 @@ impl Shards {
                 Value::Bulk(host) => std::str::from_utf8(host).ok()?,
                 _ => "",
             };
-            // A node that does not know its own host.
+            // The node may not know its own host.
             let host = if ["", "?", "0.0.0.0", "::"].contains(&host) { asked.host() } else { host };
             let node = Address::new(host, u16::try_from(*port).ok()?).encrypted(asked.is_encrypted());
             let at = shards.nodes.iter().position(|known| *known == node).unwrap_or_else(|| {
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_name_their_primaries_and_a_missing_host_is_the_asked_one() {
+    fn slots_map_to_their_primaries_and_a_missing_host_defaults_to_the_queried_node() {
         let range = |first, last, host: &str, port| {
             let node = Value::Array(vec![Value::Bulk(host.into()), Value::Int(port)]);
             Value::Array(vec![Value::Int(first), Value::Int(last), node])

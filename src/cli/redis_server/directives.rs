@@ -16,7 +16,7 @@ use crate::{
     resp::{Number, Renames, rename_command},
 };
 
-/// The memory of the directives that are in effect.
+/// The memory limit for the directives that are in effect.
 const CHARGE_MAX: usize = 128 << 20;
 /// `PATH_MAX` of Linux. Each relative `dir` makes the path longer.
 const PATH_LEN_MAX: usize = 4096;
@@ -122,7 +122,7 @@ impl Directive {
 
 #[derive(Debug, Default)]
 pub(super) struct Directives {
-    /// The last one of each name except `user`, behind its position among all that were added.
+    /// The last directive of each name except `user`, with its index among all added directives.
     last: BTreeMap<String, (usize, Directive)>,
     added: usize,
     charge: usize,
@@ -130,7 +130,7 @@ pub(super) struct Directives {
     used: RefCell<BTreeSet<String>>,
     pub users: Vec<Directive>,
     pub renames: Renames,
-    /// Where Redis would be after its `dir` directives.
+    /// The working directory that Redis would have after its `dir` directives.
     pub dir: PathBuf,
     /// The longest period of `save` since the last `save ""`.
     pub save_seconds: Option<u32>,
@@ -204,7 +204,7 @@ impl Directives {
         self.text(name)?.and(self.last(name)).map(|directive| directive.path(&self.dir)).transpose()
     }
 
-    /// The last directive of each name that nothing has asked for.
+    /// The last directive of each name that was never looked up.
     pub fn unused(&self) -> impl Iterator<Item = &Directive> {
         self.in_order(|name| !self.used.borrow().contains(name))
     }

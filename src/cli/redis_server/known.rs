@@ -19,7 +19,7 @@ const WITHOUT_EFFECT: &str = "\
     tcp-keepalive tls-auto-reload-interval tls-client-* tls-cluster tls-dh-params-file tls-prefer-server-ciphers \
     tls-replication tls-session-* tracking-table-max-keys vset-* zset-max-*";
 
-/// Names, the value that asks for nothing, and why any other one is refused.
+/// Each row has directive names, the one value that is accepted because it has no effect, and the reason for refusing others.
 const REFUSED: [(&str, &str, &str); 10] = [
     (
         "replicaof slaveof",

@@ -23,15 +23,15 @@ use crate::{
     resp::request::OwnedArgs,
 };
 
-/// Ends a file that includes itself.
+/// The maximum depth of includes, which stops a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
-/// The length of all files.
+/// The maximum total size of all files.
 const BYTES_MAX: usize = 128 << 20;
-/// Files that are included, and directories that are listed.
+/// The maximum number of included files and listed directories.
 const OPENED_MAX: usize = 100_000;
-/// Directory entries that are compared with a wildcard.
+/// The maximum number of directory entries that are compared with a wildcard.
 const LISTED_MAX: usize = 1_000_000;
-/// These take several words, which a shell may pass as one argument.
+/// The directives that take several words, which a shell may pass as one argument.
 const LISTS: [&str; 3] = ["bind", "save", "user"];
 
 /// Whether the first or the last argument is `-`.
@@ -39,7 +39,7 @@ pub(super) fn reads_input(arguments: &[OsString]) -> bool {
     [arguments.first(), arguments.last()].into_iter().flatten().any(|argument| argument == "-")
 }
 
-/// `input`: the standard input, which overrides the file and is overridden by the other arguments.
+/// Reads all directives. `input` is the standard input, which overrides the file and is overridden by the other arguments.
 pub(super) fn read(arguments: &[OsString], input: &[u8]) -> Result<Directives> {
     let mut reader = Reader::default();
     let arguments = arguments.strip_suffix(&["-".into()]).unwrap_or(arguments);

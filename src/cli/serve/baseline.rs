@@ -12,11 +12,11 @@ use crate::node::{AckBarrier, Node, users::hex_hash};
 
 const NOTE: &str = ".redis-baseline";
 
-/// The default is that of a new directory.
+/// The state of the data after the last load. The default value describes a new directory.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Baseline {
-    /// `None` is the beginning of the log.
+    /// The log position. `None` is the beginning of the log.
     position: Option<String>,
     /// A digest of each library. Functions are not entries, so the log does not show them as writes.
     functions: Vec<String>,
@@ -24,7 +24,7 @@ pub(super) struct Baseline {
     pub files: Vec<Stamp>,
 }
 
-/// Changes when its file does.
+/// The name, size and modification time of a file, to detect changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Stamp {
@@ -42,7 +42,7 @@ impl Stamp {
 }
 
 impl Baseline {
-    /// `None` if it cannot be read.
+    /// The stored baseline, or `None` if it cannot be read.
     pub fn stored(node: &Node) -> Option<Baseline> {
         node.storage()
             .read_note(NOTE)
@@ -60,7 +60,7 @@ impl Baseline {
         (is_unwritten && digests(node).ok()? == baseline.functions).then_some(baseline)
     }
 
-    /// Stores that the present data is that of these files. A failure only loses the proof, so it does not stop the startup.
+    /// Records that the current data came from these files. A failure only loses the proof, so it does not stop the startup.
     pub fn store(node: &Node, files: Vec<Stamp>) {
         let store = || {
             let position = node.engine().position().wait().map_err(io::Error::other)?;

@@ -101,7 +101,7 @@ impl Startup<'_> {
         if let Some(original) = self.find_original(&node)? {
             return self.detach(node, &still_answers(&original));
         }
-        // It may call other nodes, and has to before it opens its data.
+        // The node may now call other nodes, and must do so before it opens its data.
         if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
@@ -122,7 +122,7 @@ impl Startup<'_> {
         restored::remove(&*self.vfs, dir)
     }
 
-    /// What can be known before the data is open.
+    /// Determines the origin as far as that is possible before the data is open.
     fn origin(&self, origin: Origin, decision: &Decision) -> Result<Origin> {
         // Without its data, nothing else would show that this directory belongs to a set.
         if !matches!(origin, Origin::Detached(_))

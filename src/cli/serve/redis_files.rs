@@ -128,7 +128,7 @@ impl Load<'_> {
         }
     }
 
-    /// Emberkeep never writes the append-only file, so a later dump of its own has writes which that lacks.
+    /// Refuses an append-only file that is older than Emberkeep's own dump. Emberkeep never writes that file, so it lacks writes.
     fn refuse_outdated(&self, files: &[PathBuf], stamps: &[Stamp]) -> Result<()> {
         let dump = &self.settings.dump;
         let is_ours = self.redis_conf.dump_file.as_ref().is_some_and(|file| file.is_of_emberkeep());
@@ -220,7 +220,7 @@ impl Load<'_> {
         redis_conf.dump_file.iter().for_each(|file| file.adopt(node));
         // After a crash from here on, this lets the next startup repeat the load.
         Baseline::store(node, stamps.clone());
-        // No cut-over belongs to it.
+        // This import has no cut-over.
         runtime.block_on(node.import_mode().end_import(&target.id, ImportState::Aborted))?;
         if let Some(limit) = limit {
             self.apply_limit(limit)?;
@@ -271,7 +271,7 @@ impl Load<'_> {
         }
     }
 
-    /// A dump, commands, or both. Only the last of the `files` may be incomplete, as after a crash.
+    /// Loads a file with a dump, commands or both. Only the last of the `files` may be incomplete, as after a crash.
     fn read(&self, file: &Path, files: &[PathBuf], sink: &mut Target<'_>) -> Result<End> {
         let (settings, is_last) = (self.settings, files.last().is_some_and(|last| last == file));
         let mut read = || {
@@ -346,7 +346,7 @@ fn damaged(why: impl Into<String>) -> io::Error {
 impl RedisFiles {
     /// The files with the data, in order.
     fn find(&self) -> Result<Vec<PathBuf>> {
-        // A file that cannot be looked at must not count as absent.
+        // A file that cannot be accessed must not count as absent.
         let exists = |path: &Path| {
             !path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         };

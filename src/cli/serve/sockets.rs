@@ -35,7 +35,7 @@ impl Drop for Transient {
 }
 
 impl Transient {
-    /// As in Redis, the server runs without it.
+    /// Writes the pidfile. As in Redis, a failure does not stop the server.
     pub fn write_pid(&mut self, path: &PathBuf) {
         match fs::write(path, format!("{}\n", std::process::id())) {
             Ok(()) => self.0.extend(path.is_file().then(|| path.clone())),

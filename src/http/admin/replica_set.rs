@@ -88,13 +88,13 @@ fn alone(app: &App, request: &Request) -> Value {
     })
 }
 
-/// The address by which the client has named this node.
+/// The address that the client used to reach this node.
 fn asked_at(request: &Request) -> Option<Address> {
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     host.or(request.uri().authority().map(|authority| authority.as_str()))?.parse().ok()
 }
 
-/// Names a detached copy as the client has named it. Behind a published port, its own address may be that of a live node.
+/// Gives a detached copy the address that the client used. Behind a published port, its own may be that of a live node.
 fn as_reached(app: &App, request: &Request, mut placement: Placement) -> Placement {
     if app.node.topology().is_detached()
         && let Some(asked) = asked_at(request)

@@ -66,7 +66,7 @@ pub fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
             elements.add_to(&mut keys.edit(&args[1], elements.data_type())?, moment);
         }
         (w, 3) if is(w, "DROPSLOTS") => return drop_slots(keys, args, reply),
-        // The positions must stay.
+        // The stored import positions must survive the flush.
         (w, _) if is(w, "FLUSHALL") => (0..DATABASES).for_each(|database| keys.tx.flush(Some(database))),
         (name, words) => {
             let command =

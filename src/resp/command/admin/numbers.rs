@@ -7,7 +7,7 @@ use crate::resp::{
     wire::{number, request::is},
 };
 
-/// The most entries of the slow log and its relatives.
+/// The allowed lengths of the slow log and similar logs.
 const LOG_LEN: RangeInclusive<i64> = 0..=100_000;
 
 #[derive(Debug)]
