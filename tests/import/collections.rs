@@ -19,7 +19,7 @@ use crate::support::{
 };
 
 const END: i64 = 4_102_444_800_123;
-/// Elements of 1,000 bytes: three parts.
+/// The number of elements. At 1,000 bytes each, they take three parts.
 const LEN: usize = 1200;
 
 /// A server with a large list. Its exports are in its site.
@@ -42,17 +42,17 @@ fn assert_copied(source: &Node, target: &Node) {
 /// Passes requests on to a server. Withholds the replies from some byte of the requests on, and ends that connection.
 struct Relay {
     address: SocketAddr,
-    /// Below 0: new connections are closed.
+    /// The bytes until the failure. Below 0, new connections are closed.
     bytes_left: Arc<AtomicI64>,
 }
 
 impl Relay {
-    /// `recovers`: only one connection fails.
+    /// Starts the relay. With `recovers`, only one connection fails.
     fn start(server: SocketAddr, bytes: i64, recovers: bool) -> Relay {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let relay = Relay { address: listener.local_addr().unwrap(), bytes_left: Arc::new(bytes.into()) };
         let left = relay.bytes_left.clone();
-        // Ends with the test binary.
+        // The thread ends with the test binary.
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok).filter(|_| left.load(SeqCst) >= 0) {
                 let (server, left) = (TcpStream::connect(server).unwrap(), left.clone());
@@ -90,7 +90,7 @@ fn a_part_whose_reply_is_lost_is_not_added_twice() {
     for flags in [&["--memory-only"][..], &["--memory-only", "--max-age=1h"]] {
         let target = Node::start(flags);
         for from in [&*format!("redis://{}", source.resp), "all.rdb"] {
-            // Within each of the three parts.
+            // Cut the connection within each of the three parts.
             for bytes in [100_000, 700_000, 1_100_000] {
                 let relay = Relay::start(target.resp, bytes, true);
                 source.site.run(&format!("import {from} --to {}", relay.address)).is(0, &["trying again"]);

@@ -23,7 +23,7 @@ pub(super) struct ServerTime {
 }
 
 impl ServerTime {
-    /// Its time now, late by at most the round trip.
+    /// The server's current time, late by at most the round trip.
     pub fn now(&self) -> UnixMillis {
         self.time.after(self.answered.elapsed())
     }
@@ -60,7 +60,8 @@ impl Connection {
         format!("the clock of {} has jumped, so TTLs may be wrong", self.name)
     }
 
-    /// Why it may write or read the deadlines of a file wrongly. The wrong clock may be this machine's, so nothing is converted.
+    /// A warning if the server's clock may distort the deadlines of a file. This machine's clock may be the wrong one, so
+    /// nothing is converted.
     pub fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
         let skew = Skew::measure(SystemClock.wall(), self.time()?.time, SystemClock.wall());
         let what = "this machine's, so TTLs may be wrong";
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_seconds_and_microseconds() {
+    fn a_time_reply_is_parsed_as_seconds_and_microseconds() {
         let of =
             |parts: &[&str]| millis(&Reply::Array(parts.iter().map(|p| Reply::Bulk((*p).into())).collect()));
         assert_eq!(of(&["1700000000", "123999"]), Some(1_700_000_000_123));

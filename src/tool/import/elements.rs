@@ -16,7 +16,7 @@ use crate::node::export::Part;
 #[derive(Default)]
 pub(super) struct Declared {
     last_id: StreamId,
-    /// The hashes of the names of its groups.
+    /// The hashes of the names of the consumer groups.
     groups: HashSet<u64>,
     hasher: RandomState,
 }

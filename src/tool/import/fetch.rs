@@ -22,7 +22,7 @@ use crate::rdb::{collection::Decoder, payload, string::LEN_MAX};
 
 /// A collection that takes more memory is read in pages.
 const DUMPED_BYTES_MAX: u64 = 64 << 20;
-/// Assumed for an element if the server does not tell how much memory a key takes.
+/// The assumed size of an element if the server does not report the memory usage of a key.
 const ELEMENT_BYTES: u64 = 256;
 const PAGE_ELEMENTS_MAX: u64 = 1000;
 /// How often a list is read before it counts as [`Fetched::Restless`].
@@ -36,20 +36,20 @@ pub const RESTLESS: &str = "this large list keeps changing: pause its writers";
 pub struct Wanted<'k> {
     pub key: &'k [u8],
     data_type: DataType,
-    /// An estimate.
+    /// The estimated size.
     bytes: u64,
 }
 
 /// A collection as it was read.
 #[derive(Debug)]
 pub enum Fetched {
-    /// Its elements, and its lifetime in milliseconds.
+    /// The elements, and the TTL in milliseconds.
     Collection(Spool, Option<u64>),
-    /// It has expired or was deleted meanwhile.
+    /// The key has expired or was deleted meanwhile.
     Gone,
-    /// Another node has it now.
+    /// The key has moved to another node.
     Moved,
-    /// It has become another type meanwhile.
+    /// The key has changed its type meanwhile.
     Changed,
     /// A list that has changed each time that it was read in pages.
     Restless,
@@ -113,7 +113,7 @@ impl Source {
         let (mut replies, mut all) = (self.connection.send()?.into_iter(), Vec::with_capacity(keys.len()));
         for wanted in keys {
             let dumped = if is_dumped(&wanted) { replies.nth(3) } else { None };
-            // The pages meet any error again that is not about `DUMP`.
+            // An error that is not specific to `DUMP` recurs when the key is read in pages.
             let fetched = match dumped.map(|reply| of_dump(&reply)).transpose()?.flatten() {
                 Some(fetched) => fetched,
                 None => self.in_pages(wanted, lifetime)?,
@@ -253,7 +253,7 @@ impl Source {
         let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
         request.extend(elements.iter().map(|field| field.name));
         let ends = match self.ask_about_key(&request) {
-            // Its fields cannot expire.
+            // This server has no TTLs for fields.
             Err(Stop::Refused(text)) if text.starts_with("ERR unknown command") => return Ok(elements),
             reply => match reply? {
                 Reply::Array(ends) if ends.len() == elements.len() => ends,
@@ -294,7 +294,7 @@ impl Asker for Source {
     }
 }
 
-/// The hashes of names, because a scan may return an element twice.
+/// The hashes of the names seen so far, because a scan may return an element twice.
 #[derive(Default)]
 struct Seen {
     hashers: [RandomState; 2],

@@ -12,7 +12,7 @@ use super::{
 const NAMES_MAX: usize = 20;
 
 impl Source {
-    /// The names of its libraries. None if it has no functions, or refuses to list them.
+    /// The names of the server's libraries. Empty if it has no functions, or refuses to list them.
     pub(crate) fn libraries(&mut self) -> Result<Vec<Vec<u8>>, Trouble> {
         self.connection.stage(&[b"FUNCTION", b"LIST"]);
         let name = |library: &Reply| Some(bytes(field(library, "library_name")?)?.to_vec());

@@ -41,7 +41,7 @@ impl Reading {
                 bytes += match &entry.value {
                     input::Value::Text(value) => value.len() as u64,
                     input::Value::Part(part) if part.is_whole() => part.elements.bytes().len() as u64,
-                    // It ends the page, because only the last part that was written can be repeated.
+                    // A part ends the page, because only the last part that was written can be repeated.
                     input::Value::Part(_) => BATCH_BYTES,
                     input::Value::TooLong(_) | input::Value::Other(_) => 0,
                 };

@@ -1,4 +1,4 @@
-//! The one list of error replies that a retry may end, and which part of the import retries after which.
+//! Classifies the error replies that a retry may resolve, and says which part of the import retries after each.
 
 /// The meaning of an error reply of Redis or Emberkeep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,10 +22,10 @@ use crate::{
     placement::{ServedSince, Slots},
 };
 
-/// How long it waits while all remaining slots are moving, and how often it looks.
+/// How long the scan waits while all remaining slots are moving, and the polling interval.
 const MOVING_MAX: Duration = Duration::from_secs(120);
 const MOVING_POLL: Duration = Duration::from_millis(200);
-/// Visits in a row that complete no slot.
+/// The maximum number of consecutive visits that complete no slot.
 const FRUITLESS_MAX: u32 = 20;
 
 /// Which slots were read.
@@ -126,7 +126,7 @@ impl SlotScan {
         Ok(None)
     }
 
-    /// False if none of these slots is left to read.
+    /// Chooses the slots to visit among the served ones. Returns false if none of them is left to read.
     fn visit(&mut self, served: &ServedSince) -> bool {
         // A cursor is valid only for the slots with which its scan began.
         if self.visiting.is_empty() {
@@ -147,7 +147,7 @@ impl SlotScan {
         !self.visiting.is_empty()
     }
 
-    /// Whether the current visit is the one that was under way `before`, so that its cursor still counts. A state of release 84258ad
+    /// Whether the current visit is the one that was under way `before`, so that its cursor is still valid. A state of preview 2
     /// has a cursor, and no slots.
     pub fn continues(&self, before: &SlotScan) -> bool {
         self.visits == before.visits || *before == SlotScan::default() && self.visiting == Slots::all()

@@ -14,11 +14,11 @@ use crate::{
 /// The elements of one collection, in parts.
 #[derive(Debug)]
 pub struct Spool {
-    /// All parts but the last one, each behind its length.
+    /// All parts but the last one, each prefixed with its length.
     file: SpooledTempFile,
     parts: u64,
     last: Elements,
-    /// It has counted the elements.
+    /// The encoder, which has counted the elements.
     pub encoder: Encoder,
 }
 
@@ -49,7 +49,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Its parts, as those of this key.
+    /// Returns the parts, labelled with this key.
     pub fn into_parts(
         mut self,
         db: u32,

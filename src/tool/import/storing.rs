@@ -13,19 +13,19 @@ use super::{
 };
 use crate::{node::export::Part, rdb::payload};
 
-/// How far a collection is that comes in several parts. It lasts beyond a page.
+/// The progress of a collection that comes in several parts. It carries over to the next page.
 #[derive(Debug, Default)]
 pub enum Progress {
     /// No part is written.
     #[default]
     Waiting,
-    /// Some are, with this many bytes. The last one that was sent has this offset.
+    /// Some parts are written, with `bytes` in total. `sent` is the offset of the last part that was sent.
     Written {
         bytes: u64,
         sent: u64,
     },
     Expired,
-    /// Its other parts are left out.
+    /// The collection has its outcome, and its remaining parts are skipped.
     Ended(Stored),
 }
 
@@ -33,7 +33,7 @@ pub enum Progress {
 pub struct Storing<'a> {
     pub target: &'a mut Target,
     pub state: &'a mut State,
-    /// `None` if no other run can continue.
+    /// The state file. `None` if no later run can resume.
     pub state_file: Option<&'a Path>,
     pub overwrite: bool,
     pub progress: &'a mut Progress,

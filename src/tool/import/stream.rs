@@ -19,7 +19,7 @@ use super::{
 use crate::node::export::Elements;
 
 const PAGE_MAX: u64 = 1000;
-/// It exists for a moment, to create a stream without entries.
+/// The name of a temporary consumer group, which creates a stream without entries.
 const NO_GROUP: &[u8] = b"emberkeep-import";
 
 /// Asks the source about one key.
@@ -198,7 +198,7 @@ pub(super) fn stage(connection: &mut Connection, key: &[u8], offset: u64, elemen
                     .chain(fields.flat_map(|(name, value)| [name, value]));
                 connection.stage(&words.collect::<Vec<_>>());
             }
-            // It follows the entries.
+            // The header comes after the entries.
             Record::Header(Header { last_id, max_deleted_id, removed }) => {
                 stage(
                     &[b"XSETID", key],

@@ -21,7 +21,7 @@ use crate::node::export::Part;
 
 /// The deadline of an unfinished key.
 const UNFINISHED: u64 = 250_000_000_000_000;
-/// Nodes show a deadline by their own clocks.
+/// The tolerance for that deadline, because each node reports it by its own clock.
 const DRIFT_MAX: u64 = 30 * 86_400_000;
 
 /// Why a key is incomplete. It is not deleted, as it may hold what a client has written.
@@ -40,7 +40,7 @@ pub struct Upload<'p> {
     pub overwrite: bool,
 }
 
-/// The result of a try; otherwise why another one is needed.
+/// The result of an attempt, or the reason why another one is needed.
 type Tried = Result<Result<Stored, String>, Trouble>;
 
 /// What the target has under a key.

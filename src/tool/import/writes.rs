@@ -30,12 +30,12 @@ pub(crate) const TRANSACTION_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub(crate) struct Write {
     pub bytes: Vec<u8>,
-    /// Where its first words are.
+    /// The byte ranges of the first words.
     words: [Range<usize>; 4],
     pub db: u32,
-    /// The position behind it.
+    /// The position after this command.
     pub offset: u64,
-    /// No transaction of the source continues behind it.
+    /// Whether no transaction of the source is open after this command.
     pub ends_transaction: bool,
 }
 
@@ -71,7 +71,7 @@ impl Write {
         Write { db, offset, ..Write::read(&mut &bytes[..]).expect("it was just written") }
     }
 
-    /// `UnexpectedEof` if the input ends first.
+    /// Reads one command. Fails with `UnexpectedEof` if the input ends first.
     fn read(input: &mut impl BufRead) -> io::Result<Write> {
         let mut write = Write {
             bytes: Vec::with_capacity(128),
@@ -98,7 +98,7 @@ impl Write {
         Ok(write)
     }
 
-    /// The same command under another name.
+    /// Returns this command under another name.
     fn renamed(&self, name: &str) -> io::Result<Write> {
         let count_len = self.bytes.iter().position(|byte| *byte == b'$').unwrap_or_default();
         let head = format!("${}\r\n{name}", name.len());
@@ -106,7 +106,7 @@ impl Write {
         Write::read(&mut &bytes[..])
     }
 
-    /// One of its first four words; empty if it has fewer.
+    /// One of the first four words; empty if the command has fewer.
     pub fn word(&self, at: usize) -> &[u8] {
         &self.bytes[self.words[at].clone()]
     }
@@ -115,12 +115,12 @@ impl Write {
         names.iter().any(|name| self.word(0).eq_ignore_ascii_case(name.as_bytes()))
     }
 
-    /// Its first key, if it is about keys.
+    /// The first key, if the command has keys.
     pub fn key(&self) -> &[u8] {
         self.word(if self.is(&["XGROUP", "BITOP", "MSETEX"]) { 2 } else { 1 })
     }
 
-    /// Whether it only moves the position.
+    /// Whether the command only advances the position.
     pub fn is_idle(&self) -> bool {
         self.is(&["PING", "REPLCONF", "SELECT", "MULTI", "EXEC", "SCRIPT"])
     }
@@ -137,7 +137,7 @@ impl Write {
     }
 }
 
-/// Its name and its key.
+/// Shows the name and the key of the command.
 impl std::fmt::Display for Write {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} \"{}\" in database {}", format_name(self.word(0)), format_name(self.key()), self.db)
@@ -157,7 +157,7 @@ pub(crate) struct Commands {
 }
 
 impl Commands {
-    /// `UnexpectedEof` if the input ends first.
+    /// Reads the next write. Fails with `UnexpectedEof` if the input ends first.
     pub fn next(&mut self, input: &mut impl BufRead) -> io::Result<Write> {
         self.next_renamed(input, |_| None)
     }
@@ -186,11 +186,11 @@ impl Commands {
     }
 }
 
-/// A dump file as writes. Their offsets count them.
+/// A dump file as a sequence of writes, whose offsets are their sequence numbers.
 pub(crate) struct Dump<R> {
     reader: rdb::Reader<R>,
     open: Option<Part>,
-    /// Of the last write.
+    /// The offset of the last write.
     pub offset: u64,
     keys: u64,
 }
@@ -204,7 +204,7 @@ impl<R: Read> Dump<R> {
         Ok(Dump { reader, open: None, offset: 0, keys: 0 })
     }
 
-    /// Stores all of it. `stored` gets the number of keys of each batch.
+    /// Stores the whole dump. Calls `stored` with the number of keys of each batch.
     pub fn store<S: Sink>(
         mut self,
         sink: &mut S,
@@ -227,7 +227,7 @@ impl<R: Read> Dump<R> {
         Ok(())
     }
 
-    /// None at the end, after the checksum is verified. Nothing is skipped: what cannot be stored is `Unsupported`.
+    /// The next writes. Empty at the end, once the checksum is verified. Nothing is skipped: unstorable data is `Unsupported`.
     fn next(&mut self) -> io::Result<Vec<Write>> {
         let (entry, mut writes) = (next_of_rdb(&mut self.reader, &mut self.open)?, Vec::new());
         let mut add = |db, words: &[&[u8]]| {
@@ -274,7 +274,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Returns whether it is full.
+    /// Adds a write, and returns whether the batch is full.
     pub fn push(&mut self, write: Write) -> bool {
         self.bytes += write.bytes.len();
         let is_full =
@@ -287,7 +287,7 @@ impl Batch {
         std::mem::take(self).writes
     }
 
-    /// Leaves out a transaction that was cut off.
+    /// Takes the writes, without a trailing transaction that was cut off.
     pub fn take_complete(&mut self) -> Vec<Write> {
         let mut writes = self.take();
         while writes.pop_if(|write| !write.ends_transaction).is_some() {}
@@ -341,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_command_is_told_from_a_malformed_one() {
+    fn a_truncated_command_and_a_malformed_one_give_different_errors() {
         let whole = Write::of(0, 0, &[b"SET", b"key", b"a\r\nb"]).bytes;
         let error = |mut bytes: &[u8]| Write::read(&mut bytes).unwrap_err().kind();
         assert!((0..whole.len()).all(|len| error(&whole[..len]) == io::ErrorKind::UnexpectedEof));

@@ -15,7 +15,7 @@ use crate::{
 /// A smaller backlog lasts only seconds on a busy source.
 const ENOUGH: u64 = 64 << 20;
 const ADVISED_MAX: u64 = 256 << 20;
-/// Redis has no smaller one.
+/// The minimum backlog size of Redis.
 const SIZE_MIN: u64 = 16 << 10;
 const MIB: u64 = 1 << 20;
 
@@ -59,7 +59,7 @@ impl Backlog {
         if self.evicts_any_key { self.free + self.limit / 10 } else { self.free / 2 }
     }
 
-    /// How to get a larger one without harm. It takes at most half of the free memory.
+    /// Advice on how to enlarge the backlog safely, using at most half of the free memory.
     pub fn advice(&self) -> String {
         let fitting = (self.filled + self.free / 2).min(ADVISED_MAX.max(2 * self.size)) / MIB;
         match fitting * MIB >= 2 * self.size {

@@ -28,7 +28,7 @@ const GROUP_KEYS: usize = 200;
 pub(super) struct Busy {
     source: Source,
     sets: Sets,
-    /// Keys of one database each.
+    /// Groups of keys, each with its database.
     groups: Vec<(u32, Keys)>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Busy {
 #[derive(Debug, Default)]
 pub(super) struct Compared {
     pub keys: usize,
-    /// The names of what the time did not suffice for.
+    /// The names of the items that were not compared before the deadline.
     pub left_out: Vec<String>,
 }
 
@@ -101,7 +101,7 @@ impl Busy {
     }
 }
 
-/// Takes sizes, databases and names. Small keys come first, so that a large one delays none of them.
+/// Groups keys, given as size, database and name. Small keys come first, so that a large one delays none of them.
 fn grouped(mut sized: Vec<(u64, u32, Vec<u8>)>) -> Vec<(u32, Keys)> {
     sized.sort_by_key(|(bytes, db, _)| (bytes / GROUP_BYTES, *db, *bytes));
     let (mut groups, mut sum) = (Vec::<(u32, Keys)>::new(), 0);

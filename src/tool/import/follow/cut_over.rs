@@ -34,7 +34,7 @@ use crate::{
 
 /// After this time without progress, the cut-over follows the source itself.
 const FOLLOW_AFTER: Duration = Duration::from_millis(500);
-/// The fence waits until catching up takes no longer than this, in at most so many rounds.
+/// The fence is delayed until catching up takes no longer than this, for a limited number of rounds.
 const LAG_MAX: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 5;
 const COMPARISON_MAX: Duration = Duration::from_secs(2);
@@ -44,10 +44,10 @@ const BEHIND: &str = "the target does not catch up with the source, for example 
 const DONE: &str = "the target takes writes now: point your programs at it\n\
                     the source refuses writes, but a restart ends that: stop it for good, or repeat --cut-over after each restart";
 
-/// What this run has done that it may have to undo.
+/// The steps that this run may have to undo.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The number of its fence.
+    /// The number of this run's fence.
     fence: Option<u32>,
     has_asked_to_complete: bool,
 }
@@ -87,7 +87,7 @@ pub(super) fn cut_over(
     Ok((format!("cut over in {} ms; {compared}\n{DONE}", paused.as_millis()), true))
 }
 
-/// Returns the pause.
+/// Runs one attempt, and returns how long writes were paused.
 fn attempt(
     seed: &Seed,
     sets: &mut Sets,
@@ -254,7 +254,7 @@ fn repeat(seed: &Seed, sets: &mut Sets) -> Result<(String, bool), Trouble> {
     })
 }
 
-/// `attempt` is for the first set, which decides.
+/// Ends the import on all sets. Only the first set, which decides the outcome, receives `attempt`.
 fn end(sets: &mut Sets, how: &str, attempt: Option<&str>) -> Result<(), Trouble> {
     sets.retrying(|sets| {
         sets.all[0].import(how, attempt.map(str::as_bytes).as_slice())?;

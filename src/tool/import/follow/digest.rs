@@ -22,14 +22,14 @@ const PAGE: usize = 500;
 pub(super) struct Digest {
     /// The reply to `TYPE`.
     kind: String,
-    /// The sum of the hashes of its parts, so that their order does not matter.
+    /// The sum of the hashes of the key's parts, so that their order does not matter.
     content: u64,
     deadline: Option<i64>,
     /// The hash of the name, and the deadline, of each field that has one. Sums would not do, because each may differ a little.
     field_deadlines: Vec<(u64, i64)>,
     /// The sum of the delivery counts of pending entries. It only shows that a stream has changed.
     deliveries: i64,
-    /// Of the key and its fields.
+    /// The earliest deadline of the key and its fields.
     pub earliest_deadline: Option<i64>,
 }
 
@@ -83,7 +83,8 @@ enum Step {
     Type,
     Deadline,
     String,
-    /// The same registers of a HyperLogLog have several encodings, so its count is compared. Has the value in case it is none.
+    /// Compares a HyperLogLog by its count, because equal registers have several encodings. Holds the value in case it is
+    /// an ordinary string.
     Count(Vec<u8>),
     List(usize),
     SortedSet(usize),
@@ -222,7 +223,8 @@ pub(super) fn texts(reply: &Reply) -> Option<Vec<&[u8]>> {
     items(reply)?.iter().map(bytes).collect()
 }
 
-/// The digests of keys of the selected database. That of a key which changes meanwhile equals no other, or an earlier state.
+/// Computes the digests of keys in the selected database. If a key changes meanwhile, its digest matches either nothing or an
+/// earlier state.
 pub(super) fn read(connection: &mut Connection, keys: &[&[u8]]) -> Result<Vec<Digest>, Trouble> {
     let mut digests = vec![Digest::default(); keys.len()];
     let mut steps = Vec::from_iter((0..keys.len()).map(|at| (at, Step::Type, PAGE)));

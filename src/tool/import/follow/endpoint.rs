@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::tool::import::address::Address;
 
-/// `==` compares the spelling, and [`is`](Self::is) also resolves the host names.
+/// A host and a port. `==` compares the spelling, and [`is`](Self::is) also resolves the host names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Endpoint {
     pub host: String,

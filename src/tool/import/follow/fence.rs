@@ -66,7 +66,7 @@ impl Node {
         Ok(Node { connection, now, head })
     }
 
-    /// The number of its fence, if it has one.
+    /// The number of the node's fence, if it has one.
     pub fn fence(&self) -> Option<u32> {
         let [replicas, lag] = &self.now.values;
         replicas.parse().ok().filter(|replicas| *replicas >= FIRST && lag != "0")
@@ -207,14 +207,14 @@ impl Noted {
         self.0.into_iter().map(|before| before.node).collect()
     }
 
-    /// Leaves out all other nodes.
+    /// Keeps only the given nodes.
     pub fn among(mut self, nodes: &[Address]) -> Noted {
         self.0.retain(|before| nodes.iter().any(|node| before.node.is(node)));
         self
     }
 
-    /// Restores the parameters of each node that is fenced and runs. `only`: unless a later fence than this has replaced it.
-    /// Returns whether all run.
+    /// Restores the parameters of each running node that is fenced. With `only`, a fence with a higher number stays.
+    /// Returns whether all nodes are running.
     pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<bool, Trouble> {
         let outcomes = at_once(&self.0, |before| {
             let node = seed.noted(&before.node);

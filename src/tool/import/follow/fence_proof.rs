@@ -14,7 +14,7 @@ use crate::tool::import::connection::Trouble;
 /// The note that Redis may have taken writes since the cut-over, although it is fenced again.
 pub(crate) const REOPENED: &str = "reopened";
 
-/// What became of the fence that this target has put on a Redis.
+/// The state of the fence that this target has put on a Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// Redis has kept no write since.
@@ -35,7 +35,7 @@ pub(crate) fn standing(seed: &Seed, survey: &Survey, sets: &Sets) -> Result<Stan
     if !primaries().all(|node| noted.iter().any(|before| before.node.is(node.now.node.clone()))) {
         return Ok(Standing::Foreign);
     }
-    // Release 0.2.0 noted no run.
+    // Release 0.2.0 stored no run id.
     let is_unbroken = |before: &Before| {
         let is_it = |node: &&Node| {
             before.node.is(node.now.node.clone()) && [&*node.now.run_id, ""].contains(&&*before.run_id)

@@ -55,7 +55,7 @@ pub(super) enum Recopy {
     Never,
     /// When Sentinel has promoted a replica that lacks writes of the old primary. Redis discards those too.
     AfterFailover,
-    /// At its start, whatever the target has, and then as `AfterFailover`.
+    /// Once at startup, whatever the target has, and then like `AfterFailover`.
     AtOnce,
 }
 
@@ -66,7 +66,7 @@ type LastLink = Arc<Mutex<Weak<Link>>>;
 #[derive(Debug)]
 pub(super) struct Followers {
     pub counts: Arc<Counts>,
-    /// Why one of them has stopped.
+    /// Receives the reason why a follower has stopped.
     pub stopped: mpsc::Receiver<Trouble>,
     links: Vec<LastLink>,
 }
@@ -136,13 +136,13 @@ impl Target {
 
 struct Follower {
     source: Source,
-    /// Of its shard.
+    /// The index of this follower's shard.
     number: usize,
     target: Target,
     recopy: Recopy,
     counts: Arc<Counts>,
     link: LastLink,
-    /// The primary of its last link.
+    /// The primary of the last link.
     followed: Option<Address>,
 }
 
@@ -172,7 +172,7 @@ impl Follower {
             && positions.iter().any(|own| own.history == head.earlier.0 && head.resume(own).is_none())
     }
 
-    /// Lasts as long as one link does.
+    /// Follows the shard over one replication link, until that link ends.
     fn follow(&mut self) -> Result<Infallible, Trouble> {
         self.target.retrying(Sets::refresh)?;
         let head = self.source.shards[self.number].head()?;
@@ -257,7 +257,7 @@ pub(super) fn send_batch(set: &mut Set, shard: &str, to: &str, bytes: &[u8]) -> 
 }
 
 impl Applier<'_> {
-    /// Replaces the position of each set, without a write. `None`: it is not what this follower has left there.
+    /// Replaces the position of each set, without a write. `new` returns `None` for a position that this follower did not store.
     fn relabel(&mut self, new: impl Fn(Option<Position>) -> Option<Position>) -> Result<(), Trouble> {
         let name = &self.shard.name;
         let is_done = self.target.retrying(|sets| {
@@ -280,7 +280,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// The target is at a position from which this link cannot continue.
+    /// The error for a target at a position from which this link cannot continue.
     fn overtaken(&self) -> Trouble {
         let mut positions = self.target.sets.all.iter().filter_map(|set| set.position(&self.shard.name));
         match positions.any(|own| own.copy.is_some() && own.copy != self.at.copy) {
@@ -289,7 +289,7 @@ impl Applier<'_> {
         }
     }
 
-    /// `replaces`: the target may have functions of an earlier copy.
+    /// Loads the dump. `replaces` means that the target may have functions of an earlier copy.
     fn load(&mut self, link: &Link, replaces: bool, counts: &Counts) -> Result<(), Trouble> {
         let source = self.shard.primary.clone();
         let failed = |error: io::Error| {
@@ -385,7 +385,7 @@ impl Sink for Applier<'_> {
     }
 }
 
-/// The target is none of the Sentinels' business.
+/// Whether a write is replayed on the target. Sentinel announcements are not, because they concern only the source.
 fn is_repeated(write: &Write) -> bool {
     !(write.is_idle() || write.is(&["PUBLISH"]) && write.key() == HELLO)
 }
@@ -401,7 +401,7 @@ fn store_in(
     writes: &[Write],
     [own, to]: [&Position; 2],
 ) -> Result<Reply, Trouble> {
-    // These two happen before the position moves, so they may be repeated.
+    // A function change and a partial flush run before the position advances, so they may be repeated.
     let reply = match writes {
         [write] if write.is(&["FUNCTION"]) => {
             send_batch(set, &shard.name, &own.to_string(), b"")?;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::tool::import::source::{field, number, replicas};
 
-/// How far a set of the target is with a shard.
+/// The position of a target set in the replication stream of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     /// The replication id of the source.
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_keeps_its_text() {
+    fn a_position_round_trips_through_text() {
         for text in ["a 7 2", "a 7 2 =5", "a 7 2 c0ffee"] {
             assert_eq!(Position::parse(text).unwrap().to_string(), text);
         }

@@ -1,6 +1,6 @@
 //! The replication link to a primary of the source. A thread receives into queues.
 //!
-//! It acknowledges one offset for ever. A primary counts a replica with its current offset for `WAIT`, and makes it the successor in
+//! The link always acknowledges the same offset. A primary counts an up-to-date replica for `WAIT`, and makes it the successor in
 //! a `FAILOVER`, which would leave the source without a primary.
 
 use std::{
@@ -25,7 +25,7 @@ const ACK_EVERY: Duration = Duration::from_millis(200);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const LINE_LEN_MAX: usize = 4096;
 
-/// The link ends when only its thread holds this.
+/// A replication link. It ends when only its own thread holds a reference to it.
 #[derive(Debug)]
 pub(super) struct Link {
     pub primary: Address,
@@ -36,7 +36,7 @@ pub(super) struct Link {
     pub dump_offset: Option<u64>,
     pub dump: Queue,
     pub stream: Queue,
-    /// The offset that it acknowledges.
+    /// The fixed offset that the link acknowledges.
     constant: &'static [u8],
     /// Why the link has ended. Set before the queues end early.
     pub end: OnceLock<Trouble>,
@@ -88,7 +88,7 @@ impl Link {
         Ok(link)
     }
 
-    /// Ends the link to a primary that was replaced. It may hang, or keep its role for a while.
+    /// Ends the link to a replaced primary, which may hang or keep its role for a while.
     pub fn leave(&self) {
         self.end.get_or_init(|| Trouble::Lost(format!("source {} is no longer the primary", self.primary)));
         self.socket.shutdown(Shutdown::Both).ok();
@@ -106,7 +106,7 @@ impl Link {
         })
     }
 
-    /// A dump has a length, or ends with a mark. Nothing follows a mark until the first acknowledgement.
+    /// Receives a dump, which has a length or ends with a mark. Nothing follows a mark until the first acknowledgement.
     fn receive_dump(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Trouble> {
         if self.dump_offset.is_none() {
             return Ok(());

@@ -10,12 +10,12 @@ use std::{
 
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
-/// A file is deleted when it has been read.
+/// The size of each file. A file is deleted when it has been read.
 const FILE_LEN: u64 = 64 << 20;
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each with its length.
+    /// The files, each with its length.
     files: VecDeque<(Arc<File>, u64)>,
     /// Bytes of the first file that were read.
     read: u64,
@@ -28,7 +28,7 @@ impl State {
     }
 }
 
-/// For one writer and one reader.
+/// A queue of bytes for one writer and one reader.
 #[derive(Debug, Default)]
 pub(super) struct Queue(Mutex<State>, Condvar);
 
@@ -52,7 +52,7 @@ impl Queue {
         Ok(())
     }
 
-    /// The reader gets the rest, and then the end.
+    /// Closes the queue. The reader gets the remaining bytes, and then end of file.
     pub fn close(&self) {
         self.lock().is_closed = true;
         self.1.notify_one();

@@ -136,7 +136,7 @@ fn begin(source: &Source, sets: &mut Sets, recopies: bool) -> Result<(), Trouble
         return Err(Trouble::fatal("the cut-over to this target is complete: another import needs --recopy"));
     }
     sets.retrying(|sets| {
-        // The first set comes first, and from then on no slot moves.
+        // The first set begins the import first, and from then on no slot moves.
         let slots = Vec::from_iter(sets.all.iter().map(|set| set.status.slots.clone()));
         sets.all.iter_mut().try_for_each(|set| set.change_mode("BEGIN", &[]))?;
         if !sets.all.iter().map(|set| &set.status.slots).eq(&slots) || !source.is_cluster && slots.len() > 1 {
@@ -206,8 +206,8 @@ fn report(followers: &Followers, source: &mut Source, sets: &mut Sets) -> Result
     }
 }
 
-/// Without this tool, a primary that has no replica would have refused `FAILOVER`. With it, it pauses its writes, and waits for a
-/// successor that never comes. This has a thread of its own, because the target may hang meanwhile.
+/// Aborts a `FAILOVER` of a primary whose only replica is this tool. Without the tool, the primary would have refused it. Now it
+/// pauses its writes and waits for a successor that never comes. Runs on its own thread, because the target may hang meanwhile.
 fn end_lone_failovers(mut source: Source) -> ! {
     const WHAT: &str = "has paused its writes for FAILOVER, but has no replica except this tool";
     loop {
@@ -235,12 +235,12 @@ fn end_lone_failovers(mut source: Source) -> ! {
     }
 }
 
-/// When the shards of the source had offsets that the target has not reached.
+/// Timestamped offsets of the source's shards that the target has not reached yet.
 #[derive(Default)]
 struct Lag(VecDeque<(Instant, Vec<u64>)>);
 
 impl Lag {
-    /// In bytes and in time; `None` during the copy.
+    /// Measures the lag in bytes and in time. `None` during the copy.
     fn measure(&mut self, source: &mut Source, sets: &Sets) -> Result<Option<(u64, Duration)>, Trouble> {
         let (mut heads, mut stored) = (Vec::new(), Vec::new());
         for shard in &mut source.shards {

@@ -1,4 +1,4 @@
-//! What the operator has said about the Redis side, and how its other nodes are addressed.
+//! The operator's options for the Redis side, and how its other nodes are addressed.
 
 use std::{io, net::IpAddr, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::tool::import::{
 
 #[derive(Clone, Debug)]
 pub(crate) struct Seed {
-    /// What messages call this side.
+    /// The name of this side in messages.
     pub role: &'static str,
     /// A node or a Sentinel, with the login of the nodes.
     pub address: Address,
@@ -44,12 +44,12 @@ impl Seed {
         self.address.at(&Place::new(name.unwrap_or(host), port))
     }
 
-    /// As [`node`](Self::node), from a note.
+    /// Like [`node`](Self::node), for a node that a note in the target names.
     pub fn noted(&self, node: &Endpoint) -> Address {
         self.node(&node.host, node.port)
     }
 
-    /// As [`node`](Self::node), from the words of a reply. A replica without a port is a tool such as this one.
+    /// Like [`node`](Self::node), for a host and port in a reply. A replica without a port is a tool such as this one.
     pub fn reported(&self, host: &str, port: &str) -> Option<Address> {
         Some(self.node(host, port.parse().ok().filter(|port| *port > 0)?))
     }
@@ -64,7 +64,7 @@ impl Seed {
     }
 }
 
-/// Whether the host of a node says that nothing listens there. Silence proves nothing.
+/// Whether the host of a node refuses the connection. A timeout proves nothing.
 pub(super) fn is_stopped(node: &Address, within: Duration) -> bool {
     emberkeep_client::Connection::to_within(&node.place().encrypted(false), within, within)
         .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)

@@ -24,18 +24,18 @@ const HELLO_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Sentinels {
     name: String,
     nodes: Vec<Address>,
-    /// The operator has named one. Any client of Redis can fake an announcement, so the others get no password.
+    /// Whether the operator has named a Sentinel. Any client of Redis can fake an announcement, so the others get no password.
     pub is_named: bool,
 }
 
-/// What the Sentinels that answer say together.
+/// The combined view of the Sentinels that answer.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub primary: Address,
     pub replicas: Vec<Address>,
-    /// The replicas that none of them can reach.
+    /// The replicas that no Sentinel can reach.
     pub down: Vec<Address>,
-    /// All name the same primary, and none runs a failover.
+    /// Whether all Sentinels name the same primary, and none runs a failover.
     pub is_settled: bool,
 }
 
@@ -54,7 +54,7 @@ fn text<'r>(map: &'r Reply, name: &str) -> &'r str {
     field(map, name).and_then(bytes).and_then(|text| str::from_utf8(text).ok()).unwrap_or_default()
 }
 
-/// Many Sentinels have no password, and refuse one.
+/// Connects to a Sentinel, first without a login: many Sentinels have no password, and refuse one.
 fn connect(seed: &Seed, node: &Address, may_log_in: bool) -> Result<Connection, Trouble> {
     let seed = Seed { role: "Sentinel", ..seed.clone() };
     let login = seed.sentinel_login.clone().or(seed.address.login.clone());
@@ -68,7 +68,7 @@ fn connect(seed: &Seed, node: &Address, may_log_in: bool) -> Result<Connection, 
 }
 
 impl Sentinels {
-    /// `None` unless the seed is a Sentinel that admits the tool.
+    /// The Sentinels of the seed. `None` unless the seed is a Sentinel that admits the tool.
     pub fn at_seed(seed: &Seed) -> Result<Option<Sentinels>, Trouble> {
         let Ok(mut connection) = connect(seed, &seed.address, true) else { return Ok(None) };
         if !connection.text("INFO", "server").is_ok_and(|info| is_sentinel(&info)) {
@@ -112,7 +112,7 @@ impl Sentinels {
         }
     }
 
-    /// Asks all, and learns of further ones. The latest epoch wins, as among the Sentinels themselves.
+    /// Asks all known Sentinels, and discovers further ones. The latest epoch wins, as among the Sentinels themselves.
     pub fn ask(&mut self, seed: &Seed) -> Result<View, Trouble> {
         let (mut answers, mut failure, mut asked) = (Vec::new(), None, 0);
         while asked < self.nodes.len() {

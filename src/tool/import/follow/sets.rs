@@ -22,7 +22,7 @@ use crate::{
 };
 
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// How long a step that someone waits for is retried.
+/// How long a step is retried while the operator waits for it.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -39,7 +39,7 @@ impl Set {
         Ok(Set { status: status(&mut connection)?, connection, address: address.clone() })
     }
 
-    /// Sends a command. A refusal that may end is `Lost`, and any other one is returned as the reply.
+    /// Sends a command. A temporary refusal becomes `Lost`, and any other one is returned as the reply.
     pub fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
         match self.connection.call(words)? {
             Reply::Error(text) if is_temporary(&text) => {
@@ -74,7 +74,7 @@ impl Set {
         self.status.import.as_ref().is_some_and(Import::is_stop)
     }
 
-    /// Deadlines are copied as they are, so the clocks of both sides must agree.
+    /// Checks that the clocks of both sides agree, because deadlines are copied unchanged.
     pub fn check_clock(&mut self, other: &mut Connection) -> Result<(), Trouble> {
         let skew = self.connection.time()?.skew_of(&other.time()?);
         if skew.span() <= Skew::BETWEEN_NODES_MAX {
@@ -108,7 +108,7 @@ fn status(connection: &mut Connection) -> Result<ImportStatus, Trouble> {
 
 #[derive(Debug)]
 pub(crate) struct Sets {
-    /// What messages call this side.
+    /// The name of this side in messages.
     role: &'static str,
     /// Every node that was heard of.
     nodes: Vec<Address>,
@@ -216,7 +216,7 @@ impl Sets {
         self.all.iter().all(|set| set.is(state))
     }
 
-    /// The first set decides how an import ends, and keeps its notes.
+    /// The import according to the first set, which decides how it ends and keeps its notes.
     pub fn import(&self) -> Option<&Import> {
         self.all[0].status.import.as_ref()
     }
@@ -225,7 +225,7 @@ impl Sets {
         serde_json::from_str(self.import()?.notes.get(name)?).ok()
     }
 
-    /// `None` removes the note.
+    /// Stores a note. `None` removes it.
     pub fn set_note(&mut self, name: &str, note: Option<&impl serde::Serialize>) -> Result<(), Trouble> {
         let text =
             note.map(|note| serde_json::to_vec(note).expect("texts are valid JSON")).unwrap_or_default();

@@ -138,7 +138,7 @@ impl Source {
         Ok(found)
     }
 
-    /// Stores its nodes in the target, for later runs.
+    /// Stores the nodes of this source in the target, for later runs.
     pub fn remember(&self, sets: &mut Sets) -> Result<(), Trouble> {
         let mut nodes = Vec::from_iter(self.nodes().map(Endpoint::from));
         nodes.sort();
@@ -248,7 +248,7 @@ impl Source {
     }
 }
 
-/// A server that refuses the login does not say what it is.
+/// Adds a hint about Sentinel passwords to a failed login, because such a server does not reveal whether it is a Sentinel.
 fn with_sentinel_hint(trouble: Trouble) -> Trouble {
     match trouble.to_string() {
         text if text.contains("WRONGPASS") || text.contains("NOAUTH") => Trouble::fatal(format!(

@@ -30,7 +30,7 @@ fn parse(lines: &[&[u8]]) -> Users {
     lines.iter().filter_map(user).collect()
 }
 
-/// `None` if the server does not list them.
+/// The users of a server, or `None` if it does not list them.
 fn list(connection: &mut Connection) -> Result<Option<Users>, Trouble> {
     let reply = connection.call(&[b"ACL", b"LIST"])?;
     if let Reply::Error(text) = &reply {
@@ -39,7 +39,7 @@ fn list(connection: &mut Connection) -> Result<Option<Users>, Trouble> {
     Ok(texts(&reply).map(|lines| parse(&lines)))
 }
 
-/// A list does not show all: an API key locks out `default` despite its `nopass`.
+/// Tries to log in without a password. The user list is not enough: an API key locks out `default` despite its `nopass`.
 fn admits_without_password(server: &Address, user: &str) -> Result<bool, Trouble> {
     let mut connection = Connection::open("target", &Address { login: None, ..server.clone() })?;
     let words: &[&[u8]] = if user == "default" { &[b"PING"] } else { &[b"AUTH", user.as_bytes(), b"any"] };
@@ -84,7 +84,7 @@ pub(crate) fn compare(from: &mut Connection, to: &mut Connection, address: &Addr
     Ok(())
 }
 
-/// For the switch from Redis.
+/// Names the users of Redis who could not log in to the target after the switch.
 pub(super) fn name_locked_out(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
     let set = &mut sets.all[0];
     compare(source.shards[0].connection()?, &mut set.connection, &set.address)

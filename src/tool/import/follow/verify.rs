@@ -34,11 +34,11 @@ use crate::{
 pub(super) const NOTE: &str = "verified";
 /// The most bytes of names in the note.
 const NOTE_LEN_MAX: usize = 24 << 10;
-/// Keys of one page. Both servers buffer a reply for each.
+/// The number of keys in one page. Both servers buffer a reply for each.
 const PAGE: &[u8] = b"200";
 /// The comparison ends after this many differences.
 const DIFFERENCES_MAX: usize = 100;
-/// How often the scan of a set begins, if its primary is lost meanwhile.
+/// The maximum number of attempts to scan a set, if its primary is lost meanwhile.
 const SCANS_MAX: usize = 5;
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 /// How long the target may make no progress.
@@ -50,7 +50,7 @@ pub(super) struct Verified {
     pub has_differences: bool,
     /// The keys that never held still: database, and name in base64.
     pub busy: BTreeSet<(u32, String)>,
-    /// The number of those that the note has no room for.
+    /// The number of busy keys that the note has no room for.
     pub unlisted: u64,
 }
 
@@ -312,7 +312,7 @@ impl<'a> Comparison<'a> {
                     false => self.outcome.unlisted += 1,
                 }
             }
-            // It may have expired by one clock only.
+            // The key may have expired by only one of the two clocks.
             Some(_)
                 if may_wait
                     && [theirs, ours]
@@ -381,7 +381,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The name and the code of each.
+/// The name and the code of each function library.
 pub(crate) fn libraries(connection: &mut Connection) -> Result<Vec<[Vec<u8>; 2]>, Trouble> {
     let reply = connection.ask(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
     let of = |library| {
