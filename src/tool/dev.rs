@@ -33,7 +33,7 @@ use crate::{
 const ENV_PARENT: &str = "EMBERKEEP_DEV_PARENT";
 const METRIC: &str = "emberkeep_cluster_wanted_nodes ";
 const POLL: Duration = Duration::from_millis(250);
-/// Long enough to see the failover.
+/// The delay before a dead node is restarted, long enough to watch the failover.
 const RESTART_AFTER: Duration = Duration::from_secs(2);
 /// The metric must stay lower for this time, in which the last requests to a drained set end.
 const SHRINK_AFTER: Duration = Duration::from_secs(2);
@@ -47,9 +47,9 @@ const STOP_MAX: Duration = Duration::from_secs(8);
 #[derive(Debug)]
 pub(crate) struct Options {
     pub sets: usize,
-    /// Of each set.
+    /// The number of nodes in each set.
     pub nodes: usize,
-    /// `None` without autoscaling.
+    /// The maximum number of sets. `None` without autoscaling.
     pub sets_max: Option<usize>,
     pub port: u16,
     pub resp_port: u16,
@@ -175,7 +175,7 @@ impl Platform<'_> {
         }
     }
 
-    /// The directory of an earlier run may have more sets. Returns whether all were running.
+    /// Starts any further sets that the data of an earlier run has. Returns whether all were running already.
     async fn start_listed_sets(&mut self) -> io::Result<bool> {
         let status = self.nodes[0].get("/cluster/status").await.unwrap_or_default();
         let status: Status = serde_json::from_str(&status).unwrap_or_default();
@@ -250,7 +250,7 @@ impl Platform<'_> {
         })
     }
 
-    /// A node that fails before the cluster `was_ready` would only fail again.
+    /// Restarts the nodes that have exited. A failure before the cluster `was_ready` is an error, because it would only recur.
     fn restart_dead(&mut self, was_ready: bool) -> io::Result<()> {
         for number in 0..self.nodes.len() {
             let node = &mut self.nodes[number];
@@ -278,7 +278,7 @@ impl Platform<'_> {
 }
 
 impl LocalNode {
-    /// Appends its new output to its log file, and returns it. A full disk must not stop the cluster.
+    /// Appends the node's new output to its log file, and returns that output. A full disk must not stop the cluster.
     fn save_output(&mut self) -> String {
         let output = self.server.take_output();
         self.log.write_all(output.as_bytes()).ok();
@@ -306,7 +306,7 @@ fn name(node: usize) -> String {
     format!("node{}", node + 1)
 }
 
-/// A closed terminal must not stop the cluster.
+/// Prints a line. Ignores errors, because a closed terminal must not stop the cluster.
 fn say(line: &str) {
     writeln!(io::stdout(), "{line}").ok();
 }

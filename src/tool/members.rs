@@ -127,7 +127,8 @@ impl Set {
         Err(Error::new(Code::Io, format!("{what} ({cause})")))
     }
 
-    /// The failover may have elected the member that is to leave. If it keeps the lead, the next request reports that.
+    /// Moves the leadership away from the leaving member, which a failover may have elected. If that fails, the next request
+    /// reports it.
     fn move_lead_from(&mut self, uid: &str) {
         let leads = self.status.members().any(|member| has_uid(member, uid) && member.role == "primary");
         let able = self
@@ -148,7 +149,7 @@ fn has_uid(member: &Member, uid: &str) -> bool {
     member.uid.as_deref() == Some(uid)
 }
 
-/// The thread is not joined, because its request may hang.
+/// Sends a request on its own thread. The thread is not joined, because the request may hang.
 fn ask_in_background(node: &Address, method: Method, target: String) -> Receiver<Result<Value>> {
     let (node, (reply, replied)) = (node.clone(), mpsc::channel());
     thread::spawn(move || reply.send(ask_retryable(&node, method, &target, None)).ok());

@@ -67,7 +67,7 @@ impl Bar {
         }
     }
 
-    /// For a read whose length only the reader knows.
+    /// Reports the progress of a read whose total length only the reader knows.
     pub fn reading(&self, done: u64, total: u64) {
         if self.bar.length() != Some(total) {
             self.stage("reading", done, Some(total));

@@ -15,7 +15,7 @@ use crate::{config::units::show_bytes, node::operations::Operation};
 /// How often a waiting tool reads and shows the status.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
 
-/// One line for people.
+/// Formats an operation as one line of text.
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}:", if self.stalled { "STALLED " } else { "" }, self.description)?;

@@ -147,7 +147,7 @@ fn until_followed(node: &Address, wanted: &ZonePolicy, recovery: &Recovery) -> R
     ))
 }
 
-/// A later command with the same setting does no harm.
+/// Fails if a later command has replaced the policy with a different one.
 fn check_not_replaced(wanted: &ZonePolicy, stored: &ZonePolicy, recovery: &Recovery) -> Result<()> {
     if wanted.primary == stored.primary && (wanted.voting == stored.voting || recovery.recovered) {
         return Ok(());
@@ -155,7 +155,7 @@ fn check_not_replaced(wanted: &ZonePolicy, stored: &ZonePolicy, recovery: &Recov
     Err(Error::new(Code::Behind, format!("a later command has replaced the setting with this one: {stored}")))
 }
 
-/// The founder of a recovered set is its only member at first.
+/// Names a recovered set in which not all survivors vote yet. At first, its founder is its only member.
 fn uninvited(recovery: &Recovery, status: &Status) -> Option<String> {
     seats(status).into_iter().find_map(|(number, seats)| {
         let planned =

@@ -34,9 +34,9 @@ use crate::{
 
 /// The length of a piece of a snapshot. Part of the format.
 const PIECE_LEN: u64 = 8 << 20;
-/// The catalog is saved after so many objects of log, so that an interrupted backup continues there.
+/// The catalog is saved after this many log objects, so that an interrupted backup resumes there.
 const SAVE_EVERY: usize = 8;
-/// A new snapshot is copied after so many objects of log, however small they are: a restore fetches each of them.
+/// A new snapshot is copied after this many log objects, however small they are: a restore fetches each of them.
 const CHUNKS_MAX: usize = 4000;
 /// Objects that the catalog does not name may belong to a running backup for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -44,7 +44,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct Bucket {
     store: Store,
     catalog: Catalog,
-    /// The stored catalog. It is replaced only if no other backup has changed it.
+    /// The version of the stored catalog, which is replaced only if no other backup has changed it.
     version: Option<Version>,
     has_gap: bool,
 }
@@ -57,7 +57,7 @@ impl Bucket {
         Ok(Bucket { store, catalog, version, has_gap: false })
     }
 
-    /// Refuses the backup of other data.
+    /// Refuses to mix in a backup of another data set or cluster.
     pub fn claim(&mut self, of: &str, is_cluster: bool) -> Result<()> {
         self.catalog.claim(of, is_cluster, &self.store.url)
     }
@@ -186,11 +186,11 @@ impl Bucket {
         self.save().await
     }
 
-    /// What a set can be restored to, for each generation that is complete.
+    /// The restorable span of each complete generation of a set.
     fn spans(&self, set: u16) -> Vec<(Span, &Generation)> {
         let mut spans: Vec<_> = usable(self.generations(set)).collect();
         for at in 0..spans.len() {
-            // Nothing was written between its last frame and the next one.
+            // Nothing was written between the last frame of this generation and the next frame.
             let end = match spans.get(at + 1) {
                 Some((next, _)) if next.first <= spans[at].0.last => next.from,
                 Some(_) => continue,

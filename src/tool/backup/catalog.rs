@@ -17,33 +17,33 @@ use crate::{
 };
 
 pub(super) const NAME: &str = "BACKUP";
-/// A longer file is refused.
+/// The maximum size of the catalog file.
 pub(super) const LEN_MAX: u64 = 32 << 20;
 const VERSION: u32 = 1;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Catalog {
     version: u32,
-    /// It was read from a file. A backup of release 84258ad has none.
+    /// Whether the catalog was read from a file. A backup made by preview 2 has none.
     #[serde(skip)]
     pub is_stored: bool,
     /// The cluster, or the data set. A cluster has the name of the data set that it has grown from.
     pub of: Option<String>,
     /// The backup has every write up to this time, in milliseconds since 1970.
     pub current_at: u64,
-    /// It is the backup of a cluster. Up to this time it was that of one server or set, which has become the first set.
+    /// Set for a cluster backup: until this time it was a backup of one server or set, which has become the first set.
     pub alone_until: Option<u64>,
     /// The consistent points of a cluster, oldest first.
     pub points: Vec<Point>,
-    /// Their maps, by epoch.
+    /// The cluster maps of the points, by epoch.
     pub maps: BTreeMap<u64, Map>,
     /// In a bucket: the data of each set, oldest first.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sets: BTreeMap<u16, Vec<Generation>>,
-    /// Of the sets whose system clock was set. Spans and generations have times of the log.
+    /// The clock lag of each set whose system clock was changed. Spans and generations use log time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     clock_lags: BTreeMap<u16, ClockLag>,
-    /// Of the sets with format version 2 or later: each version, and the first frame at which it was seen.
+    /// For each set with format version 2 or later: each version, and the first frame at which it was seen.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     formats: BTreeMap<u16, BTreeMap<u16, u64>>,
 }
@@ -57,23 +57,23 @@ pub(super) struct Point {
     pub ends: BTreeMap<u16, u64>,
 }
 
-/// A snapshot in a bucket, and the log from its begin on.
+/// A snapshot in a bucket, and the log from the start of that snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Generation {
-    /// The folder of its objects.
+    /// The folder that holds the objects of this generation.
     pub folder: String,
     /// The data set, in hexadecimal.
     pub data_set: String,
     pub salt: u64,
     pub snapshot_bytes: u64,
-    /// The number of objects with its files.
+    /// The number of objects that hold the snapshot files.
     pub pieces: u64,
     /// The LSN at which the snapshot begins, and the first frame and time that can be restored with it.
     pub begin: u64,
     pub first: u64,
     pub first_at: u64,
     pub chunks: Vec<Chunk>,
-    /// The position behind the last one.
+    /// The log position after the last chunk.
     pub position: String,
 }
 
@@ -97,12 +97,12 @@ pub(super) fn usable(generations: &[Generation]) -> impl Iterator<Item = (Span, 
 }
 
 impl Generation {
-    /// Its last frame.
+    /// The last frame of this generation.
     pub fn last(&self) -> u64 {
         self.chunks.last().map_or(self.begin, |chunk| chunk.last)
     }
 
-    /// The names of the objects of its log, in order.
+    /// The names of the log objects, in order.
     pub fn log_names(&self) -> impl Iterator<Item = String> {
         let after = [self.begin].into_iter().chain(self.chunks.iter().map(|chunk| chunk.last));
         after.zip(&self.chunks).map(|(after, chunk)| format!("log-{after}-{}", chunk.last))
@@ -112,7 +112,7 @@ impl Generation {
         self.chunks.iter().map(|chunk| chunk.bytes).sum()
     }
 
-    /// What it can restore. `None` until its log covers its snapshot.
+    /// The restorable span. `None` until the log covers the snapshot.
     pub fn span(&self) -> Option<Span> {
         let (last, to) = (self.last(), self.chunks.last().map_or(self.first_at, |chunk| chunk.at));
         let (from, to) = (UnixMillis(self.first_at), UnixMillis(to.max(self.first_at)));
@@ -184,7 +184,7 @@ impl Catalog {
         }
     }
 
-    /// Refuses the backup of other data.
+    /// Records what this is a backup of. Refuses another data set or cluster.
     pub fn claim(&mut self, of: &str, is_cluster: bool, place: &str) -> Result<()> {
         if self.alone_until.is_some() && !is_cluster {
             return Err(Error::new(
@@ -223,7 +223,7 @@ impl Catalog {
         }
     }
 
-    /// The version that was noted for a set up to this frame.
+    /// The format version that a set had at this frame, if one was recorded.
     pub fn format(&self, set: u16, at: Lsn) -> Option<u16> {
         self.formats.get(&set)?.iter().rfind(|(_, since)| **since <= at.0).map(|(version, _)| *version)
     }
@@ -238,7 +238,7 @@ impl Catalog {
         self.clock_lag(set).to_log(UnixMillis(self.current_at))
     }
 
-    /// Spans of a set by the system clock.
+    /// Converts the spans of a set from log time to system time.
     pub fn by_system_clock(&self, set: u16, spans: &[Span]) -> Vec<Span> {
         let lag = self.clock_lag(set);
         spans
@@ -289,7 +289,7 @@ impl Catalog {
     }
 }
 
-/// A span for people.
+/// Formats a span for display.
 pub fn show_span(span: &Span) -> String {
     format!("{} to {} (lsn {} to {})", time(span.from), time(span.to), span.first, span.last)
 }
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_set_alone_is_never_taken_for_its_cluster() {
+    fn a_backup_of_the_first_set_is_not_restored_as_the_later_cluster() {
         let mut catalog = Catalog::default();
         catalog.add(UnixMillis(10), None, UnixMillis(0));
         catalog.claim("a", true, "b").unwrap();

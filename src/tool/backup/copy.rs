@@ -27,14 +27,14 @@ use crate::{
 
 /// A newer snapshot is copied when a restore would read more log than this, and more than the snapshot.
 pub(super) const SNAPSHOT_AFTER: u64 = 64 << 20;
-/// A replica that is further behind does not give a current backup.
+/// A replica that lags by more than this does not yield a current backup.
 const STALE_MS: u64 = 10_000;
 /// Failures in a row without progress after which a backup ends, and the pause after each. Together longer than a failover.
 const FAILURES_MAX: u32 = 6;
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often it begins again with a newer snapshot, because the log was pruned. Each time may copy all data.
+/// How often a backup restarts with a newer snapshot because the log was pruned. Each restart may copy all data.
 const RESTARTS_MAX: u32 = 3;
-/// How long it looks for a moment in which the map stays the same.
+/// How long a backup waits for a moment in which the cluster map does not change.
 const SETTLE_MAX: Duration = Duration::from_secs(120);
 /// How long a node may take to note the backup.
 const NOTE_MAX: Duration = Duration::from_secs(3);
@@ -51,12 +51,12 @@ pub(crate) struct Job {
 /// What a backup holds now.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// Of a single set.
+    /// The restorable spans, for a backup of a single set.
     pub spans: Vec<Span>,
-    /// Of a cluster: the times that can be restored, and the number of its sets.
+    /// For a cluster: the times that can be restored, and the number of sets.
     pub points: Vec<UnixMillis>,
     pub sets: usize,
-    /// Only this set of so many was copied.
+    /// If only one set of a cluster was copied: its number, and the number of sets.
     pub part: Option<(u16, usize)>,
     /// Log was pruned before it was copied.
     pub has_gap: bool,
@@ -92,7 +92,7 @@ impl Job {
         source.more.placement.as_ref().filter(|_| !self.one_set).map(|placement| &placement.map)
     }
 
-    /// The node that was named. If that is a member that is cut off, the primary of its set.
+    /// Finds the node that the user named, or the primary of its set if that node is a member that is cut off.
     pub(super) async fn find_current(&self) -> Result<Source> {
         let source = Source::find(&self.node, self.key.as_ref()).await?;
         if source.more.placement.as_ref().is_some_and(|placement| placement.is_awaited()) {
@@ -136,7 +136,7 @@ impl Job {
         })
     }
 
-    /// `shortfall`: why only the set of `source` is copied, although it is in a cluster.
+    /// Runs the backup. `shortfall` says why only the set of `source` is copied, although it is in a cluster.
     pub(super) async fn run<D: Destination>(
         &self,
         to: &mut D,
@@ -186,7 +186,7 @@ impl Job {
     ) -> Result<Outcome> {
         let progress = tries.progress;
         while let Err(error) = self.catch_up(to, FIRST, &source, progress).await {
-            // A member that is some writes behind the backup.
+            // This member lags some writes behind the backup.
             if error.code() == Code::Behind
                 && !source.status.is_primary()
                 && !source.status.members.is_empty()
@@ -267,7 +267,7 @@ impl Job {
     async fn renew(&self, map: &mut Map) -> Result<()> {
         let first = match self.primary_of(map, FIRST).await {
             Ok(first) => first,
-            // It may have moved.
+            // The first set may have moved.
             Err(error) => {
                 let named = Source::find(&self.node, self.key.as_ref())
                     .await

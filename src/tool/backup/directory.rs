@@ -32,7 +32,7 @@ use crate::{
 };
 
 const LOCK: &str = "BACKUP.lock";
-/// Bytes of log for one sync. A server on the same disk waits for each.
+/// The bytes of log between two syncs. A server on the same disk waits for each sync.
 const SYNC_LEN: usize = 512 << 10;
 
 pub(super) struct Directory {
@@ -111,7 +111,7 @@ impl Directory {
         if set == FIRST && self.first_is_root { self.dir.clone() } else { set_dir(&self.dir, set) }
     }
 
-    /// With a `source` it is created if it is missing.
+    /// Opens the archive of a set. With a `source`, creates it if it is missing.
     fn archive(&mut self, set: u16, source: Option<&Source>) -> Result<&Archive> {
         let dir = self.path(set);
         let place = match self.archives.entry(set) {
@@ -141,7 +141,8 @@ impl Directory {
         save().map(drop).map_err(|e| unwritable(&self.dir, &e))
     }
 
-    /// The archive takes the end of its last copy for the end of its history. The node may have been behind by then.
+    /// The restorable spans of a set. The archive assumes that its history extends to its last copy, but the node may have
+    /// been behind by then.
     fn spans(&mut self, set: u16) -> Result<Vec<Span>> {
         let current_at = self.catalog.current_in_log(set);
         let is_known = self.catalog.current_at > 0 || self.catalog.of.is_some();
@@ -204,7 +205,7 @@ async fn follow(source: &Source, archive: &Archive, until: Lsn, progress: &Progr
         archive.follow(frames.bytes).map_err(Error::from_engine)?;
         progress.add(frames.bytes.len() as u64);
     }
-    // It must be durable before the catalog names it.
+    // The log must be durable before the catalog refers to it.
     archive.position().map(|_| true).map_err(Error::from_engine)
 }
 
@@ -289,7 +290,7 @@ impl Destination for Directory {
                 .forget_before(forget_before.min(UnixMillis(limit.unwrap_or(u64::MAX))))
                 .map_err(Error::from_engine)?;
         }
-        // Sets that have left the cluster.
+        // Drop the sets that have left the cluster.
         for set in before.into_iter().filter(|set| *set != FIRST && self.catalog.needs(*set).is_none()) {
             fs::remove_dir_all(set_dir(&self.dir, set)).ok();
         }

@@ -15,9 +15,9 @@ use crate::{
 
 /// What a backup or a restore is doing.
 pub(crate) enum Event<'a> {
-    /// A stage begins. With its bytes, if they are known.
+    /// A stage begins, with its size in bytes if that is known.
     Stage(&'a str, Option<u64>),
-    /// The stage has come this far, and so many bytes were copied in all.
+    /// The progress within the stage, and the total of copied bytes.
     At { stage: u64, all: u64 },
     /// Something has failed, and is tried again.
     Retry(&'a str),
@@ -117,7 +117,7 @@ impl Leases {
     }
 }
 
-/// For the functions that report only bytes.
+/// Adapts a callback that takes only the total of copied bytes.
 pub(super) fn only_bytes(progress: &dyn Fn(u64)) -> impl Fn(Event<'_>) {
     move |event| {
         if let Event::At { all, .. } = event {

@@ -30,7 +30,7 @@ use crate::{
     tool::dir_of,
 };
 
-/// Where a restore works, inside its target.
+/// The working directory of a restore, inside its target.
 const UNFINISHED: &str = "restore.unfinished";
 
 /// Refuses a data directory that an interrupted restore has not completed, also as `set-N` of a cluster.
@@ -45,10 +45,10 @@ pub(crate) fn check_restored(dir: &Path) -> Result<()> {
     Err(Error::new(Code::Unsupported, format!("{what}, dir={}", target.display())))
 }
 
-/// What a restore has made.
+/// The result of a restore.
 #[derive(Debug)]
 pub(crate) struct Restored {
-    /// The end of the log, of a cluster that of the first set.
+    /// The end of the log. For a cluster, the end of the first set's log.
     pub position: Position,
     /// The time of the state. Zero if nothing was ever written.
     pub at: UnixMillis,

@@ -28,23 +28,23 @@ use crate::{
 
 /// A node that is silent for this long is lost: it sends something every 100 ms.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How often it asks for a snapshot that is being taken.
+/// The polling interval while a snapshot is being taken.
 const SNAPSHOT_POLL: Duration = Duration::from_millis(500);
 
-/// A node, as it was when it was asked.
+/// A node, with its status at the time of the request.
 pub(super) struct Source {
     pub peer: Peer,
     pub status: Status,
     pub more: ForBackup,
-    /// Its last frame.
+    /// The last frame of the node.
     pub until: Lsn,
-    /// It had every write up to this time.
+    /// The node had every write up to this time.
     pub current_at: UnixMillis,
-    /// As far as this machine's clock confirms it.
+    /// The clock lag of the node, as far as this machine's clock confirms it.
     pub clock_lag: ClockLag,
 }
 
-/// A node, asked with the peer key or else with the API key.
+/// A client for a node, authenticated with the peer key or else with the API key.
 pub(super) fn peer(node: Address, key: Option<&PeerKey>) -> Peer {
     // A node that accepts the API key skips the proof of the peer key, on which this side then insists.
     Peer::new(node, key.cloned()).with_api_key(crate::tool::api_key().filter(|_| key.is_none()))
@@ -69,7 +69,7 @@ impl Source {
         self.status.data_set().map_err(Error::invalid)
     }
 
-    /// The nodes that have the same data, as far as it knows.
+    /// The other nodes with the same data, as far as this node knows them.
     pub fn relatives(&self) -> Vec<Address> {
         let primary =
             self.status.primary.iter().filter_map(|name| Address::named(name, self.address().host()).ok());
@@ -121,7 +121,7 @@ impl Source {
                     format!("{} cannot take a snapshot: {why}", self.address()),
                 ));
             }
-            // Release 84258ad answers only when its snapshot is complete, and refuses while it takes another one. Only the wording
+            // Preview 2 answers only when its snapshot is complete, and refuses while it takes another one. Only the wording
             // shows that refusal.
             let is_busy = |no_reply: &NoReply| {
                 !more.is_reported
@@ -207,7 +207,7 @@ fn error(node: &Address, no_reply: NoReply) -> Error {
 pub(super) struct FileParts(Incoming);
 
 impl FileParts {
-    /// `None` at the end.
+    /// The next bytes, or `None` at the end of the file.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         let failed =
             |why: String| Error::new(Code::Io, format!("a file of the snapshot did not arrive: {why}"));
@@ -219,7 +219,7 @@ impl FileParts {
     }
 }
 
-/// Log that is arriving.
+/// An incoming stream of log frames.
 pub(super) struct Log {
     records: Records,
     buffer: Vec<u8>,
@@ -231,7 +231,7 @@ pub(super) struct Log {
 /// Checked frames that continue the ones before.
 pub(super) struct Frames<'a> {
     pub bytes: &'a [u8],
-    /// The position behind the last one, and its time.
+    /// The position after the last frame, and the time of that frame.
     pub end: (Position, UnixMillis),
 }
 

@@ -14,7 +14,7 @@ use object_store::{
 
 use crate::node::error::{Code, Error, Result};
 
-/// The longest value, and the frames that were gathered with it.
+/// The maximum size of an object: the longest value, plus the frames that were batched with it.
 const OBJECT_LEN_MAX: u64 = VALUE_LEN_MAX as u64 + (16 << 20);
 
 pub(super) struct Store {
@@ -24,7 +24,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Endpoint, region and credentials come from the variables of AWS.
+    /// Opens a store. The endpoint, region and credentials come from the AWS environment variables.
     pub fn open(url: &str) -> Result<Store> {
         let rest = url.strip_prefix("s3://").unwrap_or(url);
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -86,7 +86,7 @@ impl Store {
         Error::new(Code::CorruptRecord, format!("the backup is damaged, object={}/{path}: {why}", self.url))
     }
 
-    /// An object as it is stored.
+    /// Fetches the raw bytes of an object, and its version.
     pub async fn get(&self, path: &str, len_max: u64) -> Result<Option<(Bytes, Version)>> {
         let found = match self.s3.get(&self.name(path)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
@@ -102,7 +102,7 @@ impl Store {
         )))
     }
 
-    /// An object that [`write`](Self::write) has stored.
+    /// Reads an object that [`write`](Self::write) has stored.
     pub async fn read(&self, path: &str) -> Result<Vec<u8>> {
         let (packed, _) =
             self.get(path, 2 * OBJECT_LEN_MAX).await?.ok_or_else(|| self.damaged(path, "it is missing"))?;

@@ -1,4 +1,4 @@
-//! What all places of a backup need to restore it.
+//! The restore code that directories and buckets share.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ pub(super) type Written = (Position, UnixMillis, Option<Map>);
 pub(super) trait Shelf {
     fn catalog(&self) -> &Catalog;
 
-    /// Takes and returns times of the log.
+    /// Restores one set. The times in the arguments and in the result are log times.
     fn restore(
         &mut self,
         set: u16,
@@ -57,7 +57,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// The next bytes of the snapshot's files.
+    /// Appends the next bytes of the snapshot's files.
     pub fn piece(&mut self, mut bytes: &[u8]) -> Result<()> {
         self.progress.add(bytes.len() as u64);
         while !bytes.is_empty() {
@@ -71,7 +71,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// False if they go beyond the moment.
+    /// Appends frames up to `at`. Returns false if they go beyond it.
     pub fn frames(&mut self, frames: &[u8], at: PointInTime) -> Result<bool> {
         self.end_snapshot()?;
         self.progress.add(frames.len() as u64);

@@ -12,7 +12,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Route {
     pub(super) target: Target,
-    /// By slot. `None`: all keys.
+    /// Whether the server has each slot. `None`: it has all keys.
     serves: Option<Vec<bool>>,
 }
 

@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Every node that an export has heard of.
 pub(super) struct Nodes {
-    /// The named node comes first.
+    /// The addresses, beginning with the node that the user named.
     all: Vec<Address>,
     /// The `INFO` of the named node when the export began.
     first: About,
@@ -33,7 +33,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Whether a successor can exist, and be told from another server.
+    /// Whether a successor can exist, and can be distinguished from an unrelated server.
     pub fn may_fail_over(&self) -> bool {
         self.all.len() > 1 && !self.first.data_set.is_empty()
     }

@@ -1,6 +1,6 @@
 //! The keys that are in the file, so that a slot that moves during an export adds none twice: Redis refuses such a file.
 //!
-//! Their hashes are in a temporary file. Only those of slots that are read again come into memory.
+//! The hashes of the keys are kept in a temporary file. Only those of slots that are read again are loaded into memory.
 
 use std::{
     collections::HashSet,
@@ -17,7 +17,7 @@ pub(super) struct Written {
     file: Option<BufWriter<File>>,
     count: u64,
     hashers: [RandomState; 2],
-    /// Of the slots that the current visit reads.
+    /// The hashes of the written keys in the slots that the current visit reads.
     earlier: HashSet<u128>,
 }
 

@@ -51,7 +51,7 @@ pub(super) fn check(source: &mut Source, sets: &mut Sets, is_forced: bool) -> Re
     Err(Trouble::fatal(format!("{why}: add --force if the copy may replace its data")))
 }
 
-/// Redis refuses a renamed or forbidden command when it is queued, so a transaction that is discarded shows that.
+/// Checks the required commands in a transaction that is discarded: Redis refuses a renamed or forbidden one when it is queued.
 fn check_commands(shard: &mut Shard) -> Result<(), Trouble> {
     let (key, connection) = (shard.unused_key(), shard.connection()?);
     connection.ask(&[b"MULTI"])?;
@@ -95,7 +95,7 @@ fn check_data(set: &mut Set, redis: &mut Connection) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// The two sides count memory differently, so this is only a warning.
+/// Warns if the data may not fit into Redis. This is no error, because the two sides count memory differently.
 pub(super) fn warn_of_memory(source: &mut Source, sets: &mut Sets) -> Result<(), Trouble> {
     let memory =
         |server: &mut Connection, name| server.text("INFO", "memory").map(|info| number(&info, name));

@@ -36,9 +36,9 @@ use crate::{
 };
 
 const KEPT: &str = "have undelivered jobs, but are no lists any more";
-/// How often the copy begins, if Redis fails over meanwhile.
+/// The maximum number of attempts, if Redis fails over during the copy.
 const COPIES_MAX: usize = 3;
-/// How long a failover of Redis may take, and how often the tool looks.
+/// How long a failover of Redis may take, and the polling interval.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 
@@ -135,7 +135,7 @@ fn give_up(sets: &mut Sets, redis: &Seed, run: &Run) -> String {
 }
 
 impl Copy<'_> {
-    /// Begins again if Redis has failed over.
+    /// Runs the copy, and restarts it if Redis has failed over.
     fn through_failovers(&mut self) -> Result<(String, bool), Trouble> {
         for _ in 1..COPIES_MAX {
             let (before, outcome) = (self.histories(), self.replace());
@@ -179,7 +179,7 @@ impl Copy<'_> {
         }
     }
 
-    /// One copy with its comparison.
+    /// Copies the data once, and compares both sides.
     fn replace(&mut self) -> Result<(String, bool), Trouble> {
         let (before, mut restore) = (self.histories(), Restore::connect(&self.source, &self.run.name)?);
         self.run.claim(self.sets, &self.survey.running, false)?;

@@ -65,7 +65,7 @@ fn stop_writes(sets: &mut Sets, redis: Option<&Seed>, is_forced: bool) -> Result
         let address = source.shards[0].primary.clone();
         users::compare(&mut sets.all[0].connection, source.shards[0].connection()?, &address)?;
     }
-    // The first set comes first, and from then on no slot moves.
+    // The first set is stopped first, and from then on no slot moves.
     let stopped = sets.retrying(|sets| {
         sets.all.iter_mut().try_for_each(|set| set.change_mode("STOP", &[]))?;
         sets.reconnect()?;
@@ -92,7 +92,7 @@ fn abort(sets: &mut Sets, redis: Option<&Seed>, is_forced: bool) -> Result<(Stri
         return Ok(("writes are not stopped for the way back, so nothing has changed".to_owned(), true));
     }
     fence_again(sets, redis, is_forced)?;
-    // The first set comes last, so that no slot moves to a set that is stopped.
+    // The first set resumes last, so that no slot moves to a stopped set.
     sets.retrying(|sets| sets.all.iter_mut().rev().try_for_each(|set| set.change_mode("RESUME", &[])))
         .map_err(|why| Trouble::fatal(format!("{why}\nwrites may still be stopped: repeat --abort")))?;
     // A copy may have begun meanwhile.

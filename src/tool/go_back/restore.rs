@@ -28,13 +28,13 @@ use crate::{
 /// A pipeline ends at this many commands or bytes.
 const PIPELINE_COMMANDS: usize = 2000;
 const PIPELINE_BYTES: usize = 1 << 20;
-/// The default of `proto-max-bulk-len`.
+/// The default of Redis's `proto-max-bulk-len`.
 const PAYLOAD_LEN_MAX: usize = 512 << 20;
 
-/// Begins the names of the connections that write.
+/// The name prefix of the connections that write.
 const NAME: &str = "emberkeep-go-back-";
 
-/// Its connections are never opened again, so closing them ends a run for good.
+/// The writer of one run. It never reconnects, so closing its connections ends the run for good.
 pub(super) struct Restore {
     name: String,
     /// A primary runs Redis 7.0, which has an older encoding of streams.
@@ -42,7 +42,7 @@ pub(super) struct Restore {
     pipelines: Vec<Pipeline>,
 }
 
-/// The way to one shard.
+/// The pipelined connection to one shard.
 struct Pipeline {
     slots: Slots,
     unused_key: String,
@@ -157,7 +157,7 @@ impl Restore {
         if commands >= PIPELINE_COMMANDS || bytes >= PIPELINE_BYTES { pipeline.send() } else { Ok(()) }
     }
 
-    /// Returns the length of the payload.
+    /// Writes a stream with `RESTORE`, and returns the length of the payload.
     fn stream(
         &mut self,
         db: u32,
@@ -197,7 +197,7 @@ impl Restore {
     }
 }
 
-/// A failure of Redis must not look like one of the server that is read, which the export would retry.
+/// Makes a failure of Redis fatal. Otherwise the export would take it for a failure of the source, and retry.
 fn fatal(trouble: Trouble) -> Trouble {
     Trouble::Fatal(trouble.into_error())
 }

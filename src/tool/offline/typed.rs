@@ -16,7 +16,7 @@ fn type_name(data_type: Option<DataType>) -> &'static str {
     data_type.map_or("string", DataType::as_str)
 }
 
-/// What follows the key in a line.
+/// The text that follows the key in a line.
 pub(super) fn as_text(content: &Content<'_>, values: bool) -> String {
     match content {
         Content::Whole(of, elements) => {
