@@ -297,8 +297,10 @@ impl OwnUsers {
         seen.extend(of(&stored.all));
         seen.retain(|password| known.insert(password.clone()));
         seen.drain(..seen.len().saturating_sub(SEEN_MAX));
-        let (mut known, own) = (HashSet::new(), &mut self.record.own);
-        own.extend(of(&self.record.applied));
+        // A skipped edit counts as applied too, but its password was never in effect.
+        let (in_effect, own) = (HashSet::<_>::from_iter(of(&stored.all)), &mut self.record.own);
+        own.extend(of(&self.record.applied).into_iter().filter(|password| in_effect.contains(password)));
+        let mut known = HashSet::new();
         own.retain(|password| known.insert(password.clone()));
         own.drain(..own.len().saturating_sub(SEEN_MAX));
     }
@@ -331,9 +333,8 @@ impl Merged {
             user.selectors.clone_from(&new.selectors);
         }
         if sets_passwords {
-            // This node has missed the edit of another one. Without the revoked passwords, the order of the two edits is unknown.
-            if users.revoked.is_empty()
-                && users.configured.contains_key(name)
+            // This node has missed the edit of another one. The stored revocations may be too few to show their order.
+            if users.configured.contains_key(name)
                 && old.is_some_and(|old| users.applied_switch(name, old).is_none())
             {
                 self.warnings.push(format!(

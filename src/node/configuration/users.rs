@@ -113,11 +113,11 @@ pub(crate) fn hex_hash(bytes: &[u8]) -> String {
     hash.as_chunks().0.iter().map(|half| format!("{:032x}", u128::from_be_bytes(*half))).collect()
 }
 
-/// Identifies each password of a user.
+/// Identifies each password of a user, and `nopass` as if it were one. `default` has rules of its own against opening.
 pub(crate) fn fingerprints(name: &str, user: Option<&User>) -> impl Iterator<Item = String> {
-    user.into_iter()
-        .flat_map(|user| &user.hashes)
-        .map(move |hash| hex_hash(format!("{name} {hash}").as_bytes())[..16].to_owned())
+    let nopass = user.is_some_and(|user| user.is_nopass && name != DEFAULT_USER).then_some("nopass");
+    let hashes = user.into_iter().flat_map(|user| &user.hashes).map(String::as_str);
+    hashes.chain(nopass).map(move |hash| hex_hash(format!("{name} {hash}").as_bytes())[..16].to_owned())
 }
 
 /// The bytes that a value takes in the configuration.

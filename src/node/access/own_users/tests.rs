@@ -114,9 +114,13 @@ fn a_node_that_was_down_restores_no_revoked_password() {
         "A file: u two; A file: u three; C file: u one; C file: u two; is: u three",
         "A file: u two; A file: u three; B file: u four; is: u four",
         "A file:; A file: u one; is: u one",
+        "A file: u nopass; A file: u three; B file: u nopass; is: u three",
     ] {
         run(true, &format!("A file: u one; B file: u one; stop: B; {history}"));
     }
+    let start =
+        "A flag: default one; B flag: default one; stop: B; A flag: default two; A flag: default three";
+    run(true, &format!("{start}; B flag: default two; B flag:; B flag: default two; is: default three"));
 }
 
 #[test]
