@@ -142,6 +142,8 @@ impl Stripe {
         deadline: Option<UnixMillis>,
     ) -> Blob {
         assert!(blob.key() == self.slab[slot].blob().key(), "a slot changes its owner only by a removal");
+        // The new value shares nothing with the old one.
+        self.keep_for_readers(slot, Fate::Removed);
         self.advance(slot, lsn);
         self.recharged(slot, |stripe| {
             stripe.arm(slot, deadline);
