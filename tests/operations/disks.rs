@@ -142,7 +142,7 @@ fn overwrites_of_more_than_the_disks_of_the_followers_hold_are_never_refused() {
 fn other_files_that_fill_both_followers_during_large_writes_stop_only_producers() {
     // Each delete is a commit of its own, and openraft queues only 1,024 by default.
     const DELETES: usize = 1200;
-    let nodes = Cluster::plan(&Site::new().with_disks(600), &[3], &[SEGMENTS]).start();
+    let mut nodes = Cluster::plan(&Site::new().with_disks(600), &[3], &[SEGMENTS]).start();
     let primary = nodes.primary();
     let (at, value, written) = (nodes[primary].at, noise(1, 3_000_000), AtomicUsize::new(0));
     let mut client = at.connect();
@@ -169,6 +169,13 @@ fn other_files_that_fill_both_followers_during_large_writes_stop_only_producers(
     });
     assert_eq!(client.say("LMOVE jobs active LEFT LEFT").text(), "a");
     (0..DELETES).for_each(|number| assert_eq!(client.say(&format!("DEL {number}")).to_string(), ":1"));
+    // A follower wins the election, and cannot apply its log. The only node with room must get the lead back.
+    let term = nodes[primary].json("/cluster/status")["term"].as_u64();
+    nodes[primary].kill();
+    eventually(|| nodes[(primary + 1) % 3].json("/cluster/status")["term"].as_u64() > term);
+    nodes[primary].serve();
+    eventually(|| nodes[primary].say("DEL jobs").starts_with(':'));
+    let mut client = at.connect();
     nodes.iter().for_each(|node| node.disk().free());
     eventually(|| set(&mut client, 0) == "+OK");
     nodes.iter().for_each(|node| eventually(|| node.say("EXISTS 0 1 active") == ":2"));

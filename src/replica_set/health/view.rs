@@ -352,10 +352,12 @@ impl Facts {
         let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
         let is_stalled = own.is_full || own.pending() >= timing.election;
         let is_loading = self.report(self.own).is_some_and(|report| report.is_unable && report.is_resigning);
+        // A leader cannot begin to take writes while committed groups wait for room.
+        let cannot_begin = own.is_full && self.report(self.own).is_some_and(|report| report.is_unable);
         let failure = self.halt(self.own).or_else(|| self.report(self.own)?.stuck.clone());
         let serves_nobody = is_loading || failure.is_some();
         // It serves no write then, but still votes, so one successor is enough.
-        let needed = if failure.is_some() { 1 } else { self.quorum() };
+        let needed = if failure.is_some() || cannot_begin { 1 } else { self.quorum() };
         let is_fit = |id: &u64| {
             let (disk, report) = (self.disk(*id), self.report(*id));
             let delay = disk.pending().max(Duration::from_millis(disk.worst_ms));
