@@ -27,7 +27,11 @@ use crate::{
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
 pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     let reply = ask(node, Method::GET, "/cluster/status", None)?;
-    let status: Status = read(node, reply.clone())?;
+    let status: Status = match read(node, reply.clone()) {
+        // A script may understand the reply of a later release.
+        Err(_) if as_json => return Ok((format!("{reply:#}\n"), false)),
+        status => status?,
+    };
     let set = &status.set;
     // A set of one node has no election.
     let has_primary = set.primary.is_some() || set.nodes.is_none();

@@ -47,6 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_stored_pair_of_host_and_port_is_read() {
+        assert!(
+            serde_json::from_str::<Endpoint>(r#"["a",7]"#).unwrap() == Endpoint::from(&Place::new("a", 7))
+        );
+    }
+
+    #[test]
     fn a_name_and_its_ip_address_are_one_node_but_not_equal() {
         let (named, ip) = (Endpoint::from(&Place::new("localhost", 7)), Place::new("127.0.0.1", 7));
         assert!(named.is(&ip) && named != Endpoint::from(&ip));
