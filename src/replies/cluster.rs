@@ -12,9 +12,9 @@ use crate::{
 /// keeps that part as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Status<Set = SetStatus> {
+pub(crate) struct Status<S = SetStatus> {
     #[serde(flatten)]
-    pub set: Set,
+    pub set: S,
     #[serde(rename = "self")]
     pub own_name: String,
     pub replica_set: bool,

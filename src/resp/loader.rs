@@ -46,7 +46,7 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    pub fn new(node: Arc<Node>, config: &Config, options: RedisConf) -> Loader {
+    pub fn new(node: Arc<Node>, config: &Config, redis_conf: RedisConf) -> Loader {
         let (nowhere, counters) = (
             SocketAddr::from(([0; 4], 0)),
             node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect()),
@@ -55,7 +55,7 @@ impl Loader {
         let config = Config { server: ServerSettings::default(), ..config.clone() };
         // As a sentinel, which leaves the messages and the changes of the node to the real port.
         let shared =
-            Shared::new(node, Arc::new(Budget::new(0)), (config, options), (nowhere, true), counters);
+            Shared::new(node, Arc::new(Budget::new(0)), (config, redis_conf), (nowhere, true), counters);
         let mut session = Session::new(Arc::new(Client::new(0, nowhere, nowhere, Duration::ZERO)));
         // Redis has checked the calls of a script already.
         session.permissions = Arc::new(Permissions { is_unlimited: true, ..Permissions::default() });

@@ -47,7 +47,7 @@ pub struct Shared {
     pub config: Config,
     /// A copy of `config.server.resp`, which is optional there.
     pub settings: RespSettings,
-    pub options: RedisConf,
+    pub redis_conf: RedisConf,
     pub scripts: Scripts,
     /// The start of the node in seconds since 1970. It is computed once, because scripts wait for any change of `LASTSAVE`.
     pub started_at: u64,
@@ -87,7 +87,7 @@ impl Shared {
     pub fn new(
         node: Arc<Node>,
         requests: Arc<Budget>,
-        (config, options): (Config, RedisConf),
+        (config, redis_conf): (Config, RedisConf),
         (address, is_sentinel): (SocketAddr, bool),
         counters: Arc<Counters>,
     ) -> Shared {
@@ -112,7 +112,7 @@ impl Shared {
             requests,
             settings: config.server.resp.clone().unwrap_or_default(),
             config,
-            options,
+            redis_conf,
             scripts: Scripts::default(),
             pause: Pause::default(),
             migrating: Arc::default(),
@@ -155,7 +155,7 @@ impl Shared {
 
     /// `None` unless this server writes a dump file.
     pub fn dump_saves(&self) -> Option<Saves> {
-        self.options.dump_file.as_ref()?.saves()
+        self.redis_conf.dump_file.as_ref()?.saves()
     }
 
     pub fn script_time(&self) -> Duration {

@@ -313,14 +313,14 @@ fn binds(directives: &Directives) -> Result<Vec<Bind>> {
     }
 }
 
-/// Returns where Redis has its files, and also adds them to `options`.
-fn files(directives: &Directives, options: &mut RedisConf) -> Result<RedisFiles> {
+/// Returns where Redis has its files, and also adds them to `redis_conf`.
+fn files(directives: &Directives, redis_conf: &mut RedisConf) -> Result<RedisFiles> {
     let dir = &directives.dir;
     let absolute = path::absolute(Path::new(".").join(dir)).unwrap_or_else(|_| dir.clone());
-    options.file_names = vec![("dir", absolute.components().as_path().display().to_string())];
+    redis_conf.file_names = vec![("dir", absolute.components().as_path().display().to_string())];
     let mut name = |directive, default| {
         let name = directives.text(directive)?.unwrap_or(default);
-        options.file_names.push((directive, name.to_owned()));
+        redis_conf.file_names.push((directive, name.to_owned()));
         Ok::<_, Error>(name)
     };
     let aof = name("appendfilename", "appendonly.aof")?;
@@ -345,6 +345,6 @@ fn files(directives: &Directives, options: &mut RedisConf) -> Result<RedisFiles>
         _ => None,
     };
     let aof = [files.manifest.clone(), files.old_aof.clone()];
-    options.dump_file = Some(Arc::new(DumpFile::new(files.dump.clone(), aof, read_by)));
+    redis_conf.dump_file = Some(Arc::new(DumpFile::new(files.dump.clone(), aof, read_by)));
     Ok(files)
 }

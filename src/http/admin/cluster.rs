@@ -21,14 +21,14 @@ use crate::{
         upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
     },
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
-    replies::cluster::{self as report, Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
+    replies::cluster::{self as reply, Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
 };
 
 /// The zones of each set, by its number.
 type SetZones = BTreeMap<u16, ZoneState>;
 
 /// The cluster as this node knows it.
-pub(super) fn describe(app: &App, placement: &Placement, zones: &SetZones) -> report::Cluster {
+pub(super) fn describe(app: &App, placement: &Placement, zones: &SetZones) -> reply::Cluster {
     let cluster = app.cluster.as_deref();
     let hints: BTreeMap<String, Hint> =
         cluster.iter().flat_map(|cluster| cluster.hints()).map(|hint| (hint.node.clone(), hint)).collect();
@@ -58,7 +58,7 @@ pub(super) fn describe(app: &App, placement: &Placement, zones: &SetZones) -> re
         nodes: set.nodes.iter().map(node).collect(),
     };
     let listed = |listed: &Move| SlotMove { from: listed.from, to: listed.to, slots: listed.slots.len() };
-    report::Cluster {
+    reply::Cluster {
         own: placement.own,
         epoch: placement.map.epoch,
         sets: placement.map.sets.iter().map(set).collect(),

@@ -173,7 +173,7 @@ fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Repl
         (w, 4..) if is(w, "DRYRUN") => {
             let (_, permissions) =
                 named()?.ok_or_else(|| Fail::error(format_args!("User '{}' not found", quoted(&args[2]))))?;
-            dry_run(&shared.options.renames, &permissions, session.namespace, args.from(3), reply)?;
+            dry_run(&shared.redis_conf.renames, &permissions, session.namespace, args.from(3), reply)?;
         }
         (w, 3) if is(w, "LOG") && is(&args[2], "RESET") => {
             shared.acl_log.reset();

@@ -89,7 +89,7 @@ impl Runner {
         session.replies = before.after_one();
         let mut reply = Reply::new(&mut outbox.replies, session.proto);
         let mut control = Control { shared, session, barrier: &mut outbox.barrier };
-        let renames = &shared.options.renames;
+        let renames = &shared.redis_conf.renames;
         let (name, restored) = (renames.resolve(&args[0]), renames.restore(args));
         let args = restored.as_ref().map_or(args, OwnedArgs::args);
         let found = name.and_then(|name| self.find(name)).ok_or_else(|| unknown(args));
@@ -188,7 +188,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         Run::Transaction(step) => transaction::run(control, step, args, reply),
         Run::Waits(waits) => return wait(control, command, args, waits),
         Run::Acl => return wait(control, command, args, acl),
-        Run::Listing => listing::command(&shared.options.renames, args, reply),
+        Run::Listing => listing::command(&shared.redis_conf.renames, args, reply),
     };
     if matches!(&done, Err(fail) if !fail.is_retried()) {
         shared.counters.by_command.add_error(command.number);

@@ -114,7 +114,7 @@ fn serve_as(
     };
     if !is_sentinel {
         shared.take_notifications();
-        shared.options.numbers.iter().for_each(|(name, value)| {
+        shared.redis_conf.numbers.iter().for_each(|(name, value)| {
             (Number::named(name.as_bytes()).expect("it was checked").set)(&shared, *value)
         });
     }
@@ -171,7 +171,7 @@ impl Protocol for Redis {
             } else if is_first {
                 let redeliver = shared.redelivery.push_back_leftovers(&shared.node);
                 let save = async {
-                    if let Some(file) = &shared.options.dump_file {
+                    if let Some(file) = &shared.redis_conf.dump_file {
                         file.follow_schedule(&shared.node).await;
                     }
                 };

@@ -276,7 +276,7 @@ pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(
                 (Run::Server(on_server), _) => on_server(control, args.args(), reply),
                 (Run::Waits(waits), _) => return Some((waits, args)),
                 (Run::Acl, _) => return Some((acl, args)),
-                (Run::Listing, _) => listing::command(&control.shared.options.renames, args.args(), reply),
+                (Run::Listing, _) => listing::command(&control.shared.redis_conf.renames, args.args(), reply),
                 _ => unreachable!("the others have run"),
             },
         };

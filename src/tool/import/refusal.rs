@@ -54,7 +54,7 @@ impl Refusal {
     }
 
     /// Whether the refusal ends a copy, instead of being counted against one key.
-    pub fn ends_copy(self) -> bool {
+    pub fn concerns_all_keys(self) -> bool {
         matches!(
             self,
             Refusal::Unavailable | Refusal::Busy | Refusal::Full | Refusal::Denied | Refusal::GroupExists
@@ -90,7 +90,7 @@ mod tests {
             "BUSY CLUSTERDOWN LOADING MASTERDOWN TRYAGAIN"
         );
         assert_eq!(
-            codes(|error| Refusal::of(error).ends_copy()),
+            codes(|error| Refusal::of(error).concerns_all_keys()),
             "BUSY BUSYGROUP LOADING MASTERDOWN MISCONF NOAUTH NOPERM OOM"
         );
         assert_eq!(

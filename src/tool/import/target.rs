@@ -386,7 +386,9 @@ impl Node {
             Reply::Simple(_) => Ok(Stored::Copied),
             Reply::Nil => Ok(Stored::AlreadyThere),
             Reply::Error(text) if text.starts_with("BUSYKEY") => Ok(Stored::AlreadyThere),
-            Reply::Error(text) if Refusal::of(&text).ends_copy() => Err(self.connection.refused(&text)),
+            Reply::Error(text) if Refusal::of(&text).concerns_all_keys() => {
+                Err(self.connection.refused(&text))
+            }
             Reply::Error(text) => Ok(Stored::Refused(text)),
             reply => Err(self.connection.unexpected("SET", &reply)),
         }

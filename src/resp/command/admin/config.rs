@@ -42,7 +42,8 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
             reply.ok();
         }
         (w, 2) if is(w, "REWRITE") => {
-            let then = if shared.options.dump_file.is_some() { "restart the server" } else { "send SIGHUP" };
+            let then =
+                if shared.redis_conf.dump_file.is_some() { "restart the server" } else { "send SIGHUP" };
             return Err(Fail::error(format_args!(
                 "this server never rewrites its config file: edit the file, and {then}"
             )));
@@ -151,8 +152,8 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
             shared.config.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
         ),
     ];
-    all.retain(|(name, _)| shared.options.file_names.iter().all(|(other, _)| name != other));
-    all.extend(shared.options.file_names.iter().cloned());
+    all.retain(|(name, _)| shared.redis_conf.file_names.iter().all(|(other, _)| name != other));
+    all.extend(shared.redis_conf.file_names.iter().cloned());
     all.extend(shared.node.topology().zone().map(|zone| ("availability-zone", zone.clone())));
     all.extend(
         shared.node.storage().tier_stats().map(|tier| ("max-resident", tier.max_resident.to_string())),
@@ -263,7 +264,8 @@ fn check_unchanged(shared: &Shared, name: &[u8], text: &str) -> Done {
         return Ok(());
     }
     // A server that was started as redis-server takes no flags.
-    let row = ROWS.iter().find(|row| row.parameter == Some(parameter) && shared.options.dump_file.is_none());
+    let row =
+        ROWS.iter().find(|row| row.parameter == Some(parameter) && shared.redis_conf.dump_file.is_none());
     let how = row.map(|row| format!(", restart it with --{}", row.name)).unwrap_or_default();
     Err(failed(name, &format!("it cannot be changed while the server runs{how}, value='{current}'")))
 }

@@ -64,7 +64,7 @@ pub fn bgrewriteaof<'a>(
     reply: &'a mut Reply<'_>,
 ) -> Waiting<'a> {
     Box::pin(async move {
-        shared.options.dump_file.iter().for_each(|file| file.warn_of_aof());
+        shared.redis_conf.dump_file.iter().for_each(|file| file.warn_of_aof());
         begin_snapshot(shared)?;
         reply.simple("Background append only file rewriting started");
         Ok(())
@@ -75,7 +75,7 @@ pub fn bgrewriteaof<'a>(
 fn begin_dump(shared: &Shared) -> Result<Option<impl Future<Output = Result<()>> + use<>>, Fail> {
     match shared.dump_saves() {
         Some(saves) if saves.running > 0 => Err(IN_PROGRESS),
-        _ => Ok(shared.options.dump_file.as_ref().and_then(|file| file.save(&shared.node))),
+        _ => Ok(shared.redis_conf.dump_file.as_ref().and_then(|file| file.save(&shared.node))),
     }
 }
 
@@ -114,7 +114,7 @@ pub fn shutdown<'a>(
             return Err(Fail::SYNTAX);
         }
         // The stop saves too, but only after this client has seen its connection close.
-        let file = shared.options.dump_file.as_ref();
+        let file = shared.redis_conf.dump_file.as_ref();
         let failed = |_| Fail::text("ERR Errors trying to SHUTDOWN. Check logs.");
         let saved = match (file.filter(|_| has("SAVE")).and_then(|file| file.save(node)), file) {
             (Some(dump), _) => dump.await.map_err(failed),

@@ -56,7 +56,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
     }
 
     fn run(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-        let renames = &self.keys.shared.options.renames;
+        let renames = &self.keys.shared.redis_conf.renames;
         let command =
             find_as(renames, &args[0]).ok_or(Fail::text("ERR Unknown command called from script"))?;
         let restored = renames.restore(args);
@@ -137,7 +137,7 @@ impl Server for Caller<'_, '_, '_> {
     }
 
     fn permits(&mut self, args: Args<'_>) -> Result<bool, &'static str> {
-        let renames = &self.keys.shared.options.renames;
+        let renames = &self.keys.shared.redis_conf.renames;
         let command =
             find_as(renames, &args[0]).ok_or("ERR Invalid command passed to server.acl_check_cmd()")?;
         let restored = renames.restore(args);

@@ -109,7 +109,7 @@ impl Connection {
                 }
                 Next::Wait(waits) => {
                     let args =
-                        self.shared.options.renames.restore(args).unwrap_or_else(|| OwnedArgs::of(args));
+                        self.shared.redis_conf.renames.restore(args).unwrap_or_else(|| OwnedArgs::of(args));
                     at += len;
                     break Pause::Wait(waits, args);
                 }

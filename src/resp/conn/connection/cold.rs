@@ -61,7 +61,7 @@ impl Connection {
         }
         // A queued command has its original name already.
         let mut add_keys_of = |args: Args<'_>, is_queued: bool| {
-            let named = |name| if is_queued { find(name) } else { find_as(&shared.options.renames, name) };
+            let named = |name| if is_queued { find(name) } else { find_as(&shared.redis_conf.renames, name) };
             if let Some(command) = args.get(0).and_then(named)
                 && command.takes(args.len())
                 && needs_values(command)
