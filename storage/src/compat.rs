@@ -1,4 +1,4 @@
-//! Names of release 36d5ad6 that were renamed or moved, as wrappers and re-exports of today's items.
+//! Names of preview 1 that were renamed or moved, as wrappers and re-exports of today's items.
 //!
 //! Each module here is re-exported by the module of the same name. Nothing else in the crate uses this file.
 //! `docs/upgrading.md` lists the items that cannot be kept.

@@ -97,12 +97,12 @@ impl Large {
         self.data_type
     }
 
-    /// Its items, including fields that have expired.
+    /// The number of items, including fields that have expired.
     pub(crate) fn len(&self) -> usize {
         self.named.len().max(self.ordered.len())
     }
 
-    /// Its memory in bytes.
+    /// The memory charged, in bytes.
     pub(crate) fn charge(&self) -> u64 {
         // Not the index of pending entries: a higher charge would evict from the full cache of an earlier release.
         BASE_CHARGE

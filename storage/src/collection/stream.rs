@@ -54,7 +54,7 @@ impl<'a> Stream<'a> {
         self.len == 0
     }
 
-    /// Its header, with the last id that it has ever had.
+    /// The stream's header, with the last id that it has ever had.
     pub fn header(&self) -> Header {
         let last = self.len.checked_sub(1).and_then(|rank| self.id_at(rank));
         Header { last_id: last.unwrap_or_default().max(self.header.last_id), ..self.header }
@@ -130,7 +130,7 @@ impl<'a> Stream<'a> {
         self.of.range(self.consumer_ranks(group)).filter_map(as_consumer)
     }
 
-    /// Their ranks in the collection.
+    /// The ranks of the group's consumers in the collection.
     pub fn consumer_ranks(&self, group: &[u8]) -> Range<usize> {
         self.ranks_of(name(CONSUMER, &[group], None))
     }

@@ -28,7 +28,7 @@ pub(super) struct Tree {
 struct Child {
     /// The [`prefix`] of its first item.
     first: u64,
-    /// Its items; at least one.
+    /// The number of items in this subtree; at least one.
     count: usize,
     node: Node,
 }

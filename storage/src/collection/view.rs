@@ -39,7 +39,7 @@ impl<'a> Collection<'a> {
         Collection { data_type: large.data_type, form: Form::Large(large), now }
     }
 
-    /// Its type.
+    /// The type of the collection.
     pub fn data_type(self) -> DataType {
         self.data_type
     }
@@ -63,7 +63,7 @@ impl<'a> Collection<'a> {
         self.len() == 0
     }
 
-    /// Its items, including fields that have expired.
+    /// The number of items, including fields that have expired.
     pub(crate) fn stored_len(self) -> usize {
         match self.form {
             Form::Small(packed) => packed.count,
@@ -200,7 +200,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Its trees, if it is large.
+    /// The collection's trees, if it is large.
     pub(super) fn trees(self) -> Option<&'a Large> {
         if let Form::Large(large) = self.form { Some(large) } else { None }
     }

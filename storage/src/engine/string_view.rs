@@ -32,7 +32,7 @@ impl StringView {
         StringView { base: Some(base), steps, len }
     }
 
-    /// Its length in bytes.
+    /// The length of the string in bytes.
     pub fn len(&self) -> usize {
         self.len
     }

@@ -1,6 +1,6 @@
 //! The format version of a data set.
 //!
-//! It stays 1, byte for byte, until it is upgraded. The MANIFEST is marked before the first byte of a version is written, followed
+//! Data stays byte for byte version 1 until upgraded. The MANIFEST is marked before any byte of a version is written, followed
 //! or copied, so an older release refuses the whole directory instead of a frame in it.
 
 use crate::{

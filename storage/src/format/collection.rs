@@ -80,7 +80,7 @@ impl DataType {
     pub const ALL: [DataType; 5] =
         [DataType::List, DataType::Hash, DataType::Set, DataType::SortedSet, DataType::Stream];
 
-    /// Its name in Redis.
+    /// The name of the type in Redis.
     pub fn as_str(self) -> &'static str {
         ["list", "hash", "set", "zset", "stream"][self as usize - 1]
     }
@@ -471,7 +471,7 @@ impl<'a> Step<'a> {
 pub(crate) struct Edit<'a> {
     /// The version that it changes.
     pub base: u64,
-    /// Of a string: its length afterwards.
+    /// For a string, the length after the edit.
     pub len: Option<usize>,
     pub steps: &'a [u8],
 }

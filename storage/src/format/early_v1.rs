@@ -1,5 +1,5 @@
 //! Early version 1: the files of the first release. They carry the version number 1 too, but differ in four places.
-//! They are only read, to be migrated (`engine::recovery::migrate`). Pinned in `storage/tests/golden/early-v1/`.
+//! These files are only read, to be migrated (`engine::recovery::migrate`). Pinned in `storage/tests/golden/early-v1/`.
 //!
 //! ```text
 //! MANIFEST         the same header; the body is bincode of `Body` below

@@ -99,7 +99,7 @@ impl<'a> Fields<'a> {
         (count > 0 && count % 2 == 0).then_some(Fields(buffer))
     }
 
-    /// Their bytes, with a length for each name and value.
+    /// The size of the fields in bytes, including a length for each name and value.
     pub fn packed_len(self) -> usize {
         self.0.len()
     }
@@ -131,11 +131,11 @@ pub struct Header {
 /// A consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group<'a> {
-    /// Its name.
+    /// The name of the group.
     pub name: &'a [u8],
     /// Entries up to this one were delivered to it.
     pub last_id: StreamId,
-    /// Their number, if it is known.
+    /// The number of delivered entries, if it is known.
     pub entries_read: Option<u64>,
 }
 
@@ -144,7 +144,7 @@ pub struct Group<'a> {
 pub struct Consumer<'a> {
     /// The name of its group.
     pub group: &'a [u8],
-    /// Its own.
+    /// The name of the consumer.
     pub name: &'a [u8],
     /// When it last tried to read or claim, in milliseconds since 1970.
     pub seen_at: u64,

@@ -167,7 +167,7 @@ impl Miniatures {
     }
 }
 
-/// Its key is the hash of the real one. A TTL of 0 means none.
+/// Builds a placeholder whose key is the hash of the real key. A TTL of 0 means none.
 fn placeholder(hash: u64, entry: Sampled, now: UnixMillis) -> Blob {
     let ttl_ms = entry.deadline.map_or(0, |deadline| deadline.0.saturating_sub(now.0).max(1));
     Blob::placeholder(Key { namespace: 0, bytes: &hash.to_le_bytes() }, entry.charge, ttl_ms)

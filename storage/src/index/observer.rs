@@ -9,7 +9,7 @@ use crate::{
 
 /// Is called for each change when it is applied, before it is durable.
 ///
-/// It runs under a lock of the index: it must be short, must not wait, and must not call the engine.
+/// The observer runs under a lock of the index: it must be short, must not wait, and must not call the engine.
 pub type Observer = Arc<dyn Fn(Observed<'_>) + Send + Sync>;
 
 /// A change of the index.
@@ -30,13 +30,13 @@ pub struct Observed<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
-    /// It has another value.
+    /// The key has another value.
     Put {
-        /// It was absent.
+        /// The key was absent.
         is_new: bool,
         /// The value is no collection.
         is_string: bool,
-        /// It has a deadline.
+        /// The key has a deadline.
         expires: bool,
     },
     /// A part of its value has changed.
@@ -46,12 +46,12 @@ pub enum Effect {
     },
     /// Only its deadline has changed.
     Touch {
-        /// It has one now.
+        /// The key has a deadline now.
         expires: bool,
     },
-    /// It is gone: by a request, or for this reason.
+    /// The key was removed: by a request, or for this reason.
     Remove(Option<Reason>),
-    /// It is gone with many others.
+    /// The key was removed along with many others.
     Flush,
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct PinSet<I: Deref<Target = Index>> {
     /// Stubs that are not loaded yet, and their addresses.
     cold: VecDeque<(u64, Blob)>,
     addresses: HashSet<usize>,
-    /// Of all values that were cold.
+    /// The total size of all values that were cold.
     pub bytes: usize,
 }
 

@@ -58,7 +58,7 @@ impl Plain {
         Plain::new(data_type, items.map(|item| Element::of(data_type, item)))
     }
 
-    /// Its items. Equal collections have equal bytes.
+    /// Encodes the items. Equal collections have equal bytes.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut items = Vec::new();
         self.elements.iter().for_each(|owned| owned.element().encode(self.data_type, &mut items));

@@ -13,7 +13,7 @@ pub enum Content<'a> {
     Whole(DataType, Vec<Element<'a>>),
     /// Some elements of a collection.
     Part {
-        /// Its type.
+        /// The type of the collection.
         data_type: DataType,
         /// The number of all its elements.
         total: usize,
@@ -24,7 +24,7 @@ pub enum Content<'a> {
     },
     /// Changes of a value.
     Edit {
-        /// Its type; `None`: a string.
+        /// The type of the value; `None`: a string.
         data_type: Option<DataType>,
         /// The version that is changed.
         base: u64,
@@ -47,7 +47,7 @@ pub enum EditStep<'a> {
         at: usize,
         /// How many are removed there.
         removed: usize,
-        /// Those that take their place.
+        /// The elements that replace them.
         elements: Vec<Element<'a>>,
     },
     /// Overwrites bytes of a string.

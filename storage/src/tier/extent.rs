@@ -48,7 +48,7 @@ impl Pages {
 pub(crate) struct Extent {
     space: Arc<Space>,
     pages: Box<[u32]>,
-    /// Of their keys, so that compaction finds their stubs.
+    /// The key hashes of the stored values, so that compaction finds their stubs.
     pub hashes: Box<[u64]>,
     live_bytes: AtomicU64,
 }

@@ -11,7 +11,7 @@ use std::{
 
 use super::{DirEntry, DirLock, File, Mapped, OpenMode, Vfs};
 
-/// It has no limit of its own.
+/// This file system has no limit of its own.
 const FREE_BYTES: u64 = 1 << 50;
 
 /// Files that end with the process. Syncs do nothing.
@@ -142,7 +142,7 @@ impl Vfs for MemoryVfs {
         let mut names = lock(&self.names);
         let removed = content(&names, path)?;
         names.remove(path);
-        // Its memory is freed outside the lock.
+        // The file's memory is freed outside the lock.
         drop((names, removed));
         Ok(())
     }

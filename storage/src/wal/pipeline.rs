@@ -32,7 +32,7 @@ impl Taken {
     }
 }
 
-/// Its lock is held from taking a group until that is proposed, so proposals have the order of the log.
+/// The pipeline's lock is held from taking a group until that is proposed, so proposals have the order of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     pub waiting: VecDeque<Taken>,

@@ -17,7 +17,7 @@ use crate::{
     lab::DIR,
 };
 
-/// Those in the two generations of the MANIFEST, where an older release reads them; `None` if one is torn.
+/// The format versions in the two generations of the MANIFEST, where an older release reads them; `None` if one is torn.
 fn versions(disk: &SimDisk) -> [Option<u8>; 2] {
     ["MANIFEST-0", "MANIFEST-1"].map(|name| {
         disk.read_file(Path::new(DIR).join(name))

@@ -24,7 +24,7 @@ fn open(disk: &SimDisk) -> Engine {
     let components = Components {
         vfs: Arc::new(disk.clone()),
         clock: Arc::new(SimClock::new()),
-        // It decides which keys share a stripe.
+        // The seed decides which keys share a stripe.
         seed: [thread_rng().gen_range(0..=u8::MAX); 32],
         background: Background::Manual,
         policy: None,

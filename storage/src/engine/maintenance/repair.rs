@@ -37,7 +37,7 @@ const PAUSES_BEFORE_CLOSE: usize = 300;
 /// Who needs a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Use {
-    /// It was replaced or deleted.
+    /// The file was replaced or deleted.
     None,
     /// Only replicas and other readers of the log.
     Readers,

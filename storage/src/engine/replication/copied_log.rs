@@ -1,6 +1,6 @@
 //! The log that makes a copied snapshot usable: the frames from its begin to its end.
 //!
-//! They are written as sealed segments into the directory of the snapshot, where recovery does not look. Once the MANIFEST names
+//! The frames are written as sealed segments into the snapshot's directory, where recovery does not look. Once the MANIFEST names
 //! that snapshot, the segments are moved into the log, which needs neither the source nor free space. After a crash in between,
 //! the next startup moves the rest.
 

@@ -171,7 +171,7 @@ impl Plan {
                 Step::Insert([kind, ..]) if data_type == Some(DataType::Stream) && *kind > stream::HEADER => {
                     (self.adds, self.removes) = (true, true)
                 }
-                // Its header changes in place when entries are removed.
+                // A stream's header changes in place when entries are removed.
                 Step::Insert([stream::HEADER, ..]) if data_type == Some(DataType::Stream) => {}
                 Step::Insert(_) => self.adds = true,
                 Step::Take { .. } | Step::Move(_) => unreachable!("they are added later"),

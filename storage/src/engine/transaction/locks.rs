@@ -20,7 +20,7 @@ pub(super) struct Locks<'e> {
     held: SmallVec<[(usize, MutexGuard<'e, Stripe>); 2]>,
     /// Stripes that it needs and could not lock. Then the work must run again.
     missed: Vec<usize>,
-    /// It began with some stripes, so the next attempt takes all.
+    /// This attempt began with some stripes, so the next attempt takes all.
     is_retry: bool,
 }
 

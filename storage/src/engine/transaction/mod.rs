@@ -3,7 +3,7 @@
 //! A transaction locks the stripe of each key that it uses, and holds the locks to its end, so a hot key cannot starve it. Its
 //! writes stay in an overlay until the commit; an abort drops the overlay, and there is nothing to undo.
 //!
-//! It never waits for a stripe below one that it holds, so there is no deadlock. If such a stripe is taken, the work runs to its
+//! A transaction never waits for a stripe below one it holds, so cannot deadlock. If such a stripe is taken, the work runs to its
 //! end without effect, and again with the stripes that it has asked for locked in order; the third time with all of them.
 //!
 //! | file | holds |
@@ -66,7 +66,7 @@ use crate::{
 /// Why a transaction has written nothing.
 #[derive(Debug)]
 pub enum Aborted<E> {
-    /// Its work has returned this error.
+    /// The transaction's work returned this error.
     Work(E),
     /// There is no room for this many bytes at the moment: wait with [`Engine::ready`], and repeat it.
     NoRoom(usize),
@@ -77,7 +77,7 @@ pub enum Aborted<E> {
 
 /// An open transaction. Deadlines are of the [engine's time](Engine::now).
 ///
-/// Its writes return no error: the first one that breaks a limit aborts the whole transaction at its end.
+/// Writes return no error: the first one that breaks a limit aborts the whole transaction at its end.
 pub struct Transaction<'e> {
     core: &'e Core,
     locks: Locks<'e>,
@@ -274,7 +274,7 @@ impl<'e> Transaction<'e> {
         }
     }
 
-    /// Its time, which is read from the clock once.
+    /// The time of the transaction, which is read from the clock once.
     #[inline]
     pub fn now(&self) -> UnixMillis {
         *self.now.get_or_init(|| self.core.timeline.now())

@@ -32,7 +32,7 @@ pub(super) enum Written {
     Deadline,
     /// Parts of the value that it had.
     Steps,
-    /// It has another value, or none.
+    /// The key has another value, or none.
     Whole,
 }
 
@@ -54,11 +54,11 @@ pub(super) struct KeyState {
     /// In the names of the overlay.
     name: Range<usize>,
     pub before: Option<Before>,
-    /// Where it is; `None`: it must be looked up again.
+    /// The key's position in the index; `None`: it must be looked up again.
     pub lookup: Option<Lookup>,
-    /// Its entry, if that has expired.
+    /// The key's entry, if that has expired.
     pub expired: Option<Slot>,
-    /// Its value after the steps that are applied; `None`: it is absent.
+    /// The key's value after the steps that are applied; `None`: it is absent.
     pub value: Option<Blob>,
     pub deadline: Option<UnixMillis>,
     pub written: Written,
@@ -120,7 +120,7 @@ impl KeyState {
         Key { namespace: self.namespace, bytes: &names[self.name.clone()] }
     }
 
-    /// Its value after all steps.
+    /// The key's value after all steps.
     pub(super) fn current(&mut self) -> Option<&Blob> {
         let value = self.value.as_mut()?;
         if self.applied < self.steps.len() {

@@ -89,7 +89,7 @@ impl Engine {
         keys: impl IntoIterator<Item = (Key<'k>, StreamId)>,
         group: Option<&[u8]>,
     ) -> Waiter {
-        // Of a key that is named twice, the lower id counts.
+        // If a key is named twice, the lower id counts.
         let mut keys = Vec::from_iter(keys);
         keys.sort_unstable();
         self.waiter_for(keys.into_iter().map(|(key, after)| {
@@ -129,7 +129,7 @@ impl Watch {
         barrier.and(self.0.add(key, |is_there| if is_there { Interest::Changes } else { Interest::Writes }));
     }
 
-    /// Its keys.
+    /// The watched keys.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = Key<'_>> {
         self.0.keys.keys().map(|(namespace, bytes)| Key { namespace: *namespace, bytes })
     }

@@ -31,7 +31,7 @@ pub(in crate::index) struct Pin {
 struct Loan {
     stub: Blob,
     value: Blob,
-    /// It was read before, since the sweep last passed it.
+    /// The value was read before, since the sweep last passed it.
     is_hot: bool,
 }
 

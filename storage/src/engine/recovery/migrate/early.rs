@@ -27,7 +27,7 @@ const SNAPSHOT_ADVICE: &str =
 /// A directory of early version 1 that has verified.
 pub(super) struct Early<'a> {
     directory: Source<'a>,
-    /// Its MANIFEST, with the fields of the snapshot that version 1 has added.
+    /// The directory's MANIFEST, with the fields of the snapshot that version 1 has added.
     manifest: Manifest,
     pub found: Found,
     /// The [`digest`] of the frames behind the snapshot.

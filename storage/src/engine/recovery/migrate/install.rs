@@ -1,6 +1,6 @@
 //! The staging directory of the new log, and the move from there into `wal/`. Every step can be repeated.
 //!
-//! It is inside `wal/`, so no rename crosses a file system if `wal/` or the data directory is a mount point. It has
+//! Staging is inside `wal/`, so no rename crosses a file system if `wal/` or the data directory is a mount point. It has
 //! a `wal/` of its own, so that the code of a startup can read it.
 
 use std::{
