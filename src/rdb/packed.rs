@@ -43,9 +43,9 @@ struct ReadState {
     last: usize,
     read: usize,
     count: Option<usize>,
-    /// Of a ziplist: the offset of its last entry.
+    /// In a ziplist, the offset of its last entry.
     tail: Option<usize>,
-    /// Of an intset: the bytes of a number, and the last one.
+    /// In an intset, the size of a number in bytes, and the last number read.
     width: usize,
     number: Option<i64>,
 }

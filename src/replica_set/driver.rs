@@ -59,7 +59,7 @@ pub struct Driver {
 /// How this node takes part in its set.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// What it reports about itself.
+    /// This node's description of itself.
     pub hello: Hello,
     /// This node, as the others know it.
     pub me: Member,

@@ -112,7 +112,7 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
         Ok(Ok(())) => tracing::info!("this member is the primary now, term={term}"),
         Ok(Err(error)) => {
             tracing::warn!("this member does not become the primary, term={term}: {error}");
-            // Its engine cannot lead, perhaps for a long time. Another member can.
+            // This member's engine cannot lead, perhaps for a long time. Another member can.
             if error.kind() != ErrorKind::Unconfirmed {
                 sleep(CANNOT_LEAD_PAUSE).await;
                 let facts = handlers.facts();
@@ -167,7 +167,7 @@ async fn renew_lease(handlers: &PeerHandlers, term: u64) {
             led_at = Instant::now();
         }
         match lease {
-            // It outlasts the next heartbeat by far.
+            // The lease outlasts the next heartbeat by far.
             Some(lease) if lease.age() < LEADER_PAUSE => tick().await,
             Some(_) => sleep(LEADER_PAUSE).await,
             None => tokio::select! {

@@ -116,7 +116,7 @@ impl Proposer {
         let (committer, is_awaited) = (state.committer.take(), std::mem::take(&mut state.is_awaited));
         drop(state);
         committer.into_iter().for_each(Waker::wake);
-        // It is a system call even without a waiter.
+        // Notifying is a system call even without a waiter.
         if is_awaited {
             self.decided.notify_all();
         }

@@ -148,7 +148,7 @@ impl EngineData {
     /// `Unconfirmed` if another member takes over. After any other error the engine cannot lead.
     pub(super) fn lead(&self, term: u64, base: u64) -> Result<(), Error> {
         let _changing = self.changing.lock();
-        // It must not evict by a limit or a policy that the set has replaced.
+        // The new primary must not evict by a limit or a policy that the set has replaced.
         self.node.live().apply_set_settings().ok();
         self.proposer.take(term);
         self.node

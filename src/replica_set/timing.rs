@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// After a quorum has acknowledged a message that was sent at some instant, no other member is elected for this long.
 ///
-/// It is a constant because members may have different election timeouts.
+/// The lease is a constant because members may have different election timeouts.
 pub(crate) const LEASE: Duration = Duration::from_millis(320);
 /// A member supports no candidate for this long after a message of its leader, even if that is known to be gone.
 pub(crate) const VOTE_HOLDOFF: Duration = Duration::from_millis(400);

@@ -42,7 +42,7 @@ async fn send_access_state(handlers: &PeerHandlers) {
     let (mut followers, mut chunks) = (consensus.others(), node.engine().access_state());
     followers.retain(|id, _| links.reports.error(*id).is_none());
     while data.leads().is_some() && !followers.is_empty() {
-        // It locks stripes, which a script may hold.
+        // Reading a chunk locks stripes, which a script may hold.
         let Ok((Some(chunk), rest)) = spawn_blocking(move || (chunks.next(), chunks)).await else { return };
         chunks = rest;
         let calls = followers.iter().map(|(id, member)| {

@@ -58,7 +58,7 @@ pub(crate) struct DumpFile {
 /// The saves of this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Saves {
-    /// Those that have begun and not ended.
+    /// The number of saves in progress.
     pub running: usize,
     pub has_failed: bool,
     /// When the file was last replaced, in seconds since 1970.
@@ -91,7 +91,7 @@ impl DumpFile {
         self.read_by.map(|_| *self.lock())
     }
 
-    /// It changes when the file does.
+    /// An identifier that changes when the file does.
     fn identity(&self) -> Option<String> {
         let file = self.path.metadata().ok()?;
         Some(format!("{} {}.{}", file.len(), file.mtime(), file.mtime_nsec()))

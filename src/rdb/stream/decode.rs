@@ -17,7 +17,7 @@ use crate::rdb::{
     string::{self, array, read_length, wrong},
 };
 
-/// What comes next, and how many of it.
+/// The next part of the stream, with its count.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     Nodes(u64),
@@ -25,7 +25,7 @@ enum Stage {
     Consumers,
     /// The pending entries of the last consumer.
     Owned(u64),
-    /// Those that no consumer has.
+    /// The pending entries that no consumer owns.
     Returned(u64),
     End,
 }

@@ -63,7 +63,7 @@ struct Consumer {
 pub(in crate::rdb) struct Encoder {
     /// The number of nodes, which precedes them.
     pub nodes: u64,
-    /// It writes [`OLD_KIND`](super::OLD_KIND).
+    /// Whether to write [`OLD_KIND`](super::OLD_KIND).
     pub is_old: bool,
     counted: Fill,
     written: Fill,

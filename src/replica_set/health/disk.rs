@@ -26,12 +26,12 @@ const SLOW_MS: u64 = 300;
 pub(crate) struct Disk {
     /// A write is running.
     pub is_busy: bool,
-    /// How long it has taken so far.
+    /// How long that write has taken so far.
     pub pending_ms: u64,
     /// The longest and the shortest of the last three writes.
     pub worst_ms: u64,
     pub usual_ms: u64,
-    /// It has room for deletes at most.
+    /// The disk has room for deletes at most.
     pub is_full: bool,
     /// A write waits for room.
     pub awaits_room: bool,
@@ -66,12 +66,12 @@ impl Disk {
         self.usual_ms >= SLOW_MS
     }
 
-    /// Whether it stores nothing at the moment.
+    /// Whether the disk stores nothing at the moment.
     pub fn is_blocked(self, timing: Timing) -> bool {
         self.awaits_room || self.pending() >= timing.patience()
     }
 
-    /// What is wrong with it, to follow "the disk".
+    /// Describes the problem, in words that follow "the disk".
     pub fn problem(self, timing: Timing) -> Option<String> {
         if self.is_of_tier {
             Some(format!("for the tier {}", if self.is_full { "is full or refuses writes" } else { "hangs" }))

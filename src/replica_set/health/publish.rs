@@ -1,7 +1,7 @@
 //! Publishes this member's view of its set to the node, ten times a second and at each election. In an idle and healthy
 //! set only reports change it, which come less often.
 //!
-//! It waits for no disk and no other member, so the view stays true while they hang.
+//! Publishing waits for no disk and no other member, so the view stays true while they hang.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -307,7 +307,7 @@ impl Publisher {
         }
         let since_current = consensus.since_current();
         if self.handlers.standing().fault.is_some() {
-            // Its readers would see values of long ago.
+            // Readers of this member would see very stale values.
             self.has_been_current = false;
             replication.set_complete(false);
         } else if facts.primary == Some(facts.own)

@@ -31,18 +31,18 @@ pub(crate) struct Report {
     pub run: u64,
     /// The address of its `--advertise`.
     pub advertise: Option<String>,
-    /// Its Redis port, as in `Names`.
+    /// The member's Redis port, as in `Names`.
     pub resp: Option<String>,
-    /// Its port of `--sentinel-port`.
+    /// The member's `--sentinel-port`.
     pub sentinel: Option<u16>,
-    /// Its `--zone`.
+    /// The member's `--zone`.
     pub zone: Option<String>,
     /// These members, the sender among them, have left the set to found it again.
     pub recovered_by: BTreeSet<u64>,
     pub disk: Disk,
     /// The bytes of data that its disks can hold. `None`: no limit is known, or its release does not report it.
     pub disk_capacity: Option<u64>,
-    /// As the primary it would refuse producers, because too few other voters have room.
+    /// As the primary this member would refuse producers, because too few other voters have room.
     pub are_peers_full: bool,
     /// The time since it last received or stored entries.
     pub idle_ms: u64,
@@ -52,22 +52,22 @@ pub(crate) struct Report {
     /// The last frame that it has applied.
     pub applied: u64,
     pub flags: Values,
-    /// It has `--min-write-level one`.
+    /// The member runs with `--min-write-level one`.
     pub allows_one: bool,
-    /// Its `--max-resident`.
+    /// The member's `--max-resident`.
     pub max_resident: Option<u64>,
     /// The format version of its data directory.
     pub format: u16,
-    /// Its system clock.
+    /// The member's system clock.
     pub clock_ms: Option<u64>,
-    /// Of that clock, as the receiver has measured it.
+    /// The skew of that clock, as measured by the receiver.
     #[serde(skip)]
     pub skew: Skew,
     /// Why it must not vote.
     pub fault: Option<String>,
-    /// It has been the leader for an election timeout without taking writes.
+    /// The member has been the leader for an election timeout without taking writes.
     pub is_unable: bool,
-    /// Its engine is stepping down, which may reload all data.
+    /// The member's engine is stepping down, which may reload all data.
     pub is_resigning: bool,
     /// Says which of its serving threads is stuck.
     pub stuck: Option<String>,
@@ -75,15 +75,15 @@ pub(crate) struct Report {
     pub halted: Option<String>,
     /// Damage in its files that is not repaired yet.
     pub damage: Option<String>,
-    /// It would refuse the lead, as it does just after a restart.
+    /// The member would refuse to lead, as it does just after a restart.
     pub is_ineligible: bool,
-    /// Its `--redeliver`. `None`: its release does not report it.
+    /// The member's `--redeliver`. `None`: its release does not report it.
     pub redeliver: Option<Vec<String>>,
     /// On the primary.
     pub sizing: Option<Sizing>,
     /// The long operations that it drives.
     pub operations: Vec<Operation>,
-    /// What it knows of the other members.
+    /// This member's view of the other members.
     pub sees: BTreeMap<u64, Seen>,
     /// On the primary: its term, and how it judges the set.
     pub primary: Option<(u64, Assessment)>,
@@ -93,14 +93,14 @@ pub(crate) struct Report {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
-    /// It is the primary.
+    /// The member is the primary.
     Ready,
     Following,
     Copying,
-    /// It answers, and there is no primary.
+    /// The member answers, and there is no primary.
     Waiting,
     Silent,
-    /// It answers, but cannot do its part.
+    /// The member answers, but cannot do its part.
     Broken,
     #[default]
     #[serde(other)]

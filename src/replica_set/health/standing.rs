@@ -73,7 +73,7 @@ impl Standing {
             }
             let age = |seen: &Seen| Duration::from_millis(seen.age_ms);
             match seen.filter(|seen| seen.run != self.run && age(seen) < self.timing.patience()) {
-                // It was asked after this start, so it is not the process before this one.
+                // The other process was asked after this one started, so it is not this one's predecessor.
                 Some(seen) if age(seen) < answered.asked_at.saturating_duration_since(self.started) => {
                     self.twin = Some(seen.http.clone());
                 }

@@ -49,7 +49,7 @@ pub(crate) struct Facts {
     pub voters: BTreeSet<u64>,
     /// The member that takes writes, if it has been heard within an election timeout.
     pub primary: Option<u64>,
-    /// Of the members that answer, this one included. `None`: it runs a release without reports.
+    /// The reports of the members that answer, this one included. `None`: the member runs a release without reports.
     pub reports: BTreeMap<u64, Option<Report>>,
     /// Why the others do not answer.
     pub errors: BTreeMap<u64, String>,
@@ -356,7 +356,7 @@ impl Facts {
         let cannot_begin = own.is_full && self.report(self.own).is_some_and(|report| report.is_unable);
         let failure = self.halt(self.own).or_else(|| self.report(self.own)?.stuck.clone());
         let serves_nobody = is_loading || failure.is_some();
-        // It serves no write then, but still votes, so one successor is enough.
+        // This member serves no writes then, but still votes, so one successor is enough.
         let needed = if failure.is_some() || cannot_begin { 1 } else { self.quorum() };
         let is_fit = |id: &u64| {
             let (disk, report) = (self.disk(*id), self.report(*id));

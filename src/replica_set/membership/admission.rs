@@ -29,10 +29,10 @@ use crate::{
 /// Whose place a node takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Replaces<'a> {
-    /// That of the member which it was before, if there is one.
+    /// The node replaces the member that it was before, if there is one.
     Itself,
     Named(&'a str),
-    /// It is a spare, and this member seems to be dead.
+    /// The node is a spare, and this member seems to be dead.
     Dead(&'a str),
 }
 
@@ -121,7 +121,7 @@ impl PeerHandlers {
             let hello = self.links.network.hello(address, own, true).await;
             let hello = hello.map_err(|e| unable(format!("cannot identify the new node: {e}")))?;
             let members = self.consensus.members();
-            // It was accepted with its flags before.
+            // A known node has already been accepted with its flags.
             if members
                 .keys()
                 .any(|id| hello.id == *id || is_healed_from(hello.id, *id) && hello.set.is_none())
@@ -242,7 +242,7 @@ impl PeerHandlers {
 
     async fn check_gone(&self, id: u64, replaces: Replaces<'_>) -> Result<()> {
         let is_settled = self.consensus.voters().contains(&id) || self.consensus.is_remote(id);
-        // It may be a healthy node whose flags were copied to the new one.
+        // The member to replace may be a healthy node whose flags were copied to the new one.
         if is_settled && !self.is_gone(id).await {
             let name = self.consensus.members().remove(&id).unwrap_or_default().name;
             let remedy = match replaces {

@@ -136,7 +136,7 @@ impl<'a> DamagedMember<'a> {
     /// `error`: why the directory did not open. `interval`: the least time between two healings; `None` allows none.
     ///
     /// # Errors
-    /// That error, if it needs an operator.
+    /// Returns `error` if it needs an operator.
     pub fn of(
         vfs: &'a dyn Vfs,
         dir: &'a Path,
@@ -173,7 +173,7 @@ impl<'a> DamagedMember<'a> {
     /// One attempt at step 1. `own`: the address of this node. `more`: further addresses of members.
     ///
     /// # Errors
-    /// What each node has answered.
+    /// The answer of each node.
     pub async fn retire(
         &mut self,
         network: &dyn Network,

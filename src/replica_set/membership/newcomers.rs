@@ -102,7 +102,7 @@ impl PeerHandlers {
             state.catch_ups.clear();
             state.undone.clear();
         }
-        // Its node was removed, or its primary died before it listed the node.
+        // Drops a join if its node was removed, or its primary died before it listed the node.
         state.joins.retain(|id, _| members.contains_key(id));
         Ok(turn)
     }

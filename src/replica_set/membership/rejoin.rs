@@ -1,6 +1,6 @@
 //! Takes a node back that has healed (`healing`), or has restarted in a replica set without disks.
 //!
-//! It has forgotten its votes and its data, so it has a new id, and waits. The primary finds it at the address of a member, and
+//! The node has lost its votes and its data, so it has a new id, and waits. The primary finds it at the address of a member, and
 //! replaces that member with it. That needs a quorum, so empty nodes cannot outvote one with data.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -45,7 +45,7 @@ pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
                     hello.id != id && is_memory_only(hello.id)
                 }
             };
-            // Its id names its predecessor, so a healed member is also recognised at a new address.
+            // A node's id names its predecessor, so a healed member is also recognised at a new address.
             let mut addresses = Vec::from_iter(handlers.links.address(id, &member).parse().ok());
             if has_disks {
                 let healed =

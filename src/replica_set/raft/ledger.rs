@@ -6,7 +6,7 @@ use emberkeep_storage::{Result, ledger};
 /// A ledger. All calls block, and their effect is durable when they return. After an error other than `DiskFull`
 /// every later call fails.
 pub trait Ledger: Send + 'static {
-    /// Whether it stores anything. If not, an append is complete at once.
+    /// Whether this ledger stores anything. If not, an append is complete at once.
     fn is_stored(&self) -> bool {
         true
     }
@@ -14,22 +14,22 @@ pub trait Ledger: Send + 'static {
     /// Replaces the state.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Any disk error.
     fn save_state(&mut self, state: &[u8]) -> Result<()>;
     /// Appends entries with one sync.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Any disk error.
     fn append(&mut self, entries: &[EntryRef<'_>]) -> Result<()>;
     /// Removes the entries after this index, all for `None`.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Any disk error.
     fn truncate_after(&mut self, index: Option<u64>) -> Result<()>;
     /// Removes the entries up to this position, which may be beyond the end.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Any disk error.
     fn purge(&mut self, upto: Place) -> Result<()>;
 }
 

@@ -225,7 +225,7 @@ impl Peer {
         }
         let rest = Append { prev_log_id: Some(last), entries: request.entries[count..].to_vec(), ..request };
         match self.append(rest, option).await? {
-            // It has lost them since.
+            // The follower has since lost the skipped entries.
             AppendReply::Conflict => {
                 *self.found() = Some(None);
                 self.append(request, option).await

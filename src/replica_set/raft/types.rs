@@ -137,7 +137,7 @@ pub(super) fn end_of(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
 
 /// The settings of openraft.
 ///
-/// Its timers are off, and `consensus::timers` triggers heartbeats and elections instead. openraft uses one number both as the
+/// Built-in timers are off, and `consensus::timers` triggers heartbeats and elections instead. openraft uses one number both as the
 /// interval of heartbeats and as their timeout, so frequent heartbeats would limit the round trip to their interval.
 pub(crate) fn config(timing: Timing) -> Arc<Config> {
     let election_ms = timing.election.as_millis() as u64;

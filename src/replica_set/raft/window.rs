@@ -136,7 +136,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
         self.unannounced = Some(oldest).filter(|oldest| oldest.bytes > 0 && !self.sent.is_empty());
         self.is_over = !matches!(answer, Ok(AppendReply::Success));
         self.may_send_ahead = true;
-        // It may have overtaken the request before it. openraft would conclude that the follower has lost its log.
+        // This request may have overtaken the previous one. openraft would conclude that the follower has lost its log.
         if is_ahead && matches!(answer, Ok(AppendReply::Conflict)) {
             return None;
         }

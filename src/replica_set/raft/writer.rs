@@ -1,6 +1,6 @@
 //! The thread that owns the ledger.
 //!
-//! It executes commands in order, and writes all waiting appends with one sync, so a batch grows with the load. On a full disk it
+//! The thread runs commands in order, and writes all waiting appends with one sync, so batches grow with load. On a full disk it
 //! retries until there is room. Any other error is final: the ledger repeats it, and openraft stops the member.
 
 use std::{

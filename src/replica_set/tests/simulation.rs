@@ -389,7 +389,7 @@ fn a_lease_begins_when_its_message_is_sent() {
     });
 }
 
-/// Its election timer ran from the last message before its own term, and so had expired when it stepped down.
+/// The primary's election timer ran from the last message before its own term, and so had expired when it stepped down.
 #[test]
 fn a_primary_that_hands_over_does_not_campaign_against_its_successor() {
     on_settled_set(4, |set| {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub(crate) struct Body {
     pub head: Vec<u8>,
     pub rest: Vec<Bytes>,
-    /// It goes to another zone, whose link may be narrow or billed by the byte.
+    /// The message goes to another zone, whose link may be narrow or billed by the byte.
     pub is_compressible: bool,
 }
 

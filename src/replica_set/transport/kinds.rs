@@ -10,24 +10,24 @@ pub(crate) const STATUS: u8 = 3;
 pub(crate) const WAIT: u8 = 4;
 /// Keys that were read on the sender, as `Engine::take_hits` returns them.
 pub(crate) const HITS: u8 = 5;
-/// Asks for a `Report`, in JSON. Release 84258ad refuses this and the next one.
+/// Asks for a `Report`, in JSON. Preview 2 refuses this and the next one.
 pub(crate) const REPORT: u8 = 6;
 /// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
 pub(crate) const CHANGE: u8 = 7;
-/// Asks whether a member reads format version 2. Answered with its replicas that do not, as texts in JSON. Release 84258ad refuses it.
+/// Asks whether a member reads format version 2. Answered with its replicas that do not, as texts in JSON. Preview 2 refuses it.
 pub(crate) const CAN_UPGRADE: u8 = 8;
 /// Lets a member mark its directory with that version.
 pub(crate) const UPGRADE: u8 = 9;
-/// Asks the primary to take the vote from a damaged member: its id, u64, little-endian. Releases up to 23ada547 refuse it.
+/// Asks the primary to take the vote from a damaged member: its id, u64, little-endian. Releases up to preview 3 refuse it.
 pub(crate) const RETIRE: u8 = 10;
 /// Asks the primary for its commit position. The request has the last LSN of the follower; both are u64, little-endian. Releases up to
-/// 23ada547 refuse it.
+/// preview 3 refuse it.
 pub(crate) const READ_INDEX: u8 = 11;
-/// [`CAN_UPGRADE`] for the version in the request, u16, little-endian. Release 23ada547 would ignore it there, and refuses this.
+/// [`CAN_UPGRADE`] for the version in the request, u16, little-endian. Preview 3 would ignore it there, and refuses this.
 pub(crate) const CAN_UPGRADE_TO: u8 = 12;
-/// The same for [`UPGRADE`].
+/// [`UPGRADE`] to the version in the request, encoded as in [`CAN_UPGRADE_TO`] and separate for the same reason.
 pub(crate) const UPGRADE_TO: u8 = 13;
-/// A chunk of the primary's `Engine::access_state`. Releases up to 23ada547 refuse it.
+/// A chunk of the primary's `Engine::access_state`. Releases up to preview 3 refuse it.
 pub(crate) const ACCESS_STATE: u8 = 14;
 /// As [`WAIT`], and then syncs the log. Only members of a zone without votes get it.
 pub(crate) const SYNC: u8 = 15;

@@ -1,6 +1,6 @@
 //! The lag of a member that the ledger no longer reaches back to: the last known one, plus the time and the writes since.
 //!
-//! It is an upper bound while the member copies. Followers keep it too, so that it outlasts a failover.
+//! This lag is an upper bound while the member copies. Followers keep it too, so that it outlasts a failover.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -129,7 +129,7 @@ impl PeerHandlers {
         };
         let last_write = tail.last.map_or_else(|| engine.last_frame_at(), |(_, at)| at);
         let mut nodes = plan.map(|plan| plan.nodes.clone()).unwrap_or_default();
-        // Its old site may be back.
+        // This member's old site may be back.
         if let Some(proposal) = node.topology().pending_recovery(facts.own).and(node.topology().proposal()) {
             nodes.extend_from_slice(&proposal.known);
         }

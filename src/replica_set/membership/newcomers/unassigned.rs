@@ -14,7 +14,7 @@ impl PeerHandlers {
     /// Reports on a learner without a join. True: it must not get a vote now.
     pub(super) fn watch_learner(&self, id: u64, facts: &Facts) -> bool {
         let Some(member) = facts.members.get(&id) else { return true };
-        // It has given up its vote, or has not started. The verdict names it as a silent member.
+        // The learner has given up its vote, or has not started. The verdict names it as a silent member.
         if !facts.reports.contains_key(&id) && !is_complete(facts) {
             self.newcomers.state().catch_ups.remove(&id);
             return true;

@@ -33,7 +33,7 @@ use crate::{
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// It has answered a recent heartbeat.
+    /// The member has answered a recent heartbeat.
     pub answers: bool,
     /// The last entry on its disk.
     pub index: Option<u64>,
@@ -50,12 +50,12 @@ impl Progress {
 /// Whether a member should vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suffrage {
-    /// Its set has never had a zone policy, so all members vote.
+    /// The set has never had a zone policy, so all members vote.
     Universal,
     Voter,
-    /// It follows without a vote.
+    /// The member follows without a vote.
     Remote,
-    /// It has not reported its zone yet.
+    /// The member has not reported its zone yet.
     Unknown,
 }
 
@@ -300,7 +300,7 @@ impl Consensus {
         let id_only = BTreeSet::from([id]);
         let change = match is_voter {
             true => ChangeMembers::RemoveVoters(id_only),
-            // It does not vote yet.
+            // The member does not vote yet.
             false => ChangeMembers::RemoveNodes(id_only),
         };
         self.raft.change_membership(change, false).await.map(|_| true).map_err(explain)

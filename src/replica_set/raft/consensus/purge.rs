@@ -17,7 +17,7 @@ const LAG_BYTES_MAX: u64 = 40 << 20;
 const LAG_BYTES_AFTER: u64 = 32 << 20;
 /// A follower takes no entries while it holds this much, and could purge.
 const BACKLOG_BYTES_MAX: u64 = 48 << 20;
-/// The same limit while the data wait for room on a full disk. Deletes then commit in the reserved files of the ledger.
+/// The backlog limit while the data wait for room on a full disk. Deletes then commit in the reserved files of the ledger.
 const BACKLOG_BYTES_WHEN_FULL: u64 = 80 << 20;
 
 impl Consensus {

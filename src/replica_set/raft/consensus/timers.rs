@@ -29,11 +29,11 @@ const DOUBLINGS_MAX: u32 = 2;
 /// How a member takes part in elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ballot {
-    /// It neither votes nor campaigns.
+    /// The member neither votes nor campaigns.
     pub abstains: bool,
-    /// It once had the entries up to this one, so it supports no log that ends before it, not even its own.
+    /// The member once had the entries up to this one, so it supports no log that ends before it, not even its own.
     pub had: Place,
-    /// It lets the others campaign first.
+    /// The member lets the others campaign first.
     pub is_reluctant: bool,
 }
 
@@ -111,7 +111,7 @@ impl Consensus {
                 (since, wait) = (now, (timing.jitter() + jitter()) * 2u32.pow(lost_terms));
                 lost_terms = DOUBLINGS_MAX.min(lost_terms + 1);
             } else if is_new_term {
-                // It has voted for another member, whose disk may be as slow, and which saves two votes before its first heartbeat.
+                // This member voted for another, whose disk may be as slow, and which saves two votes before its first heartbeat.
                 let vote_takes = Duration::from_millis(self.disk().worst_ms).min(VOTE_SYNC_MAX);
                 (since, wait) = (now, timing.election + jitter() + 3 * vote_takes);
             }
@@ -122,7 +122,7 @@ impl Consensus {
             let may_be_slow =
                 lost_terms == DOUBLINGS_MAX || Duration::from_millis(self.disk().worst_ms) > timing.jitter();
             let asks_ahead = state == ServerState::Candidate && may_be_slow;
-            // It can win its term for an election timeout, and votes for the next one would depose it.
+            // The candidate can still win its term during an election timeout, and votes for the next one would depose it.
             let is_too_early = asks_ahead && wait < timing.election;
             let holds_back = is_too_early || self.ballot().is_reluctant;
             // `wait` is at least the jitter, so the sum is at least an election timeout.

@@ -280,7 +280,7 @@ async fn a_leader_steps_down_if_a_member_has_voted_for_it_in_a_later_term() {
 static NONE_HELD: std::collections::BTreeSet<u64> = std::collections::BTreeSet::new();
 
 impl Cluster {
-    /// Commits only the first of the two steps with which release 23ada547 removes a member.
+    /// Commits only the first of the two steps with which preview 3 removes a member.
     async fn remove_halfway(&self, leader: &Node, id: u64) {
         let leader = self.member(leader);
         leader.commit_barrier().await.unwrap();

@@ -65,7 +65,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// It campaigns in term 1.
+    /// Starts a member that campaigns in term 1.
     async fn start(vote_takes: Duration) -> Candidate {
         let (outbox, asked) = mpsc::unbounded_channel();
         let (ledger, data) = (Memory { vote_takes, ..Memory::default() }, Arc::new(Groups::default()));

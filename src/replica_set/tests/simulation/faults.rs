@@ -70,7 +70,7 @@ fn faults_for(bug: Option<Bug>) -> &'static [Fault] {
         Some(Bug::EarlyCallback) => &[Blackout, Heal],
         Some(Bug::VoteForgotten | Bug::OwnClock) => &[PowerCut, PowerCut, Blackout, Isolate, Reject],
         Some(Bug::IndexKept | Bug::GroupsOvertake | Bug::LongLease | Bug::LeaseIgnored) => &[Reject, Heal],
-        // It needs two candidates in one term, which members that hear each other avoid.
+        // This bug needs two candidates in one term, which members that hear each other avoid.
         Some(Bug::TwoLeaders) => &[SplitHandOver],
     }
 }

@@ -62,7 +62,7 @@ pub struct Wires {
     pub cut: BTreeSet<(usize, usize)>,
     /// A cut link refuses connections, as the port of a dead process does.
     pub rejects: bool,
-    /// Of 100 messages, this number is lost, and the same number is late.
+    /// The percentage of messages that are lost. The same percentage is late.
     pub faulty: u64,
     /// Every message takes this much longer.
     pub latency: Duration,

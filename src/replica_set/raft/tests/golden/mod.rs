@@ -1,4 +1,4 @@
-//! Messages and ledger records have the bytes of release 84258ad.
+//! Messages and ledger records have the bytes of preview 2.
 //!
 //! The encoders of that release wrote the files in `v1/`, through the serde types of openraft 0.10.0-alpha.37. Each line is
 //! one sample, escaped by `escape_ascii`. Never edit them.

@@ -297,7 +297,7 @@ fn a_write_that_only_the_ledger_has_survives_a_power_cut_at_each_disk_operation_
         set.end_member(1, &Death::Killed);
         set.network.wires().latency = Duration::from_millis(20);
         set.write_key("acknowledged")?;
-        // It would otherwise still receive the notice of the commit.
+        // Member 2 would otherwise still receive the notice of the commit.
         set.process(2).driver.inner().links.fence();
         set.end_member(0, &Death::Killed);
         thread::sleep(Duration::from_secs(2));
