@@ -25,7 +25,7 @@ use self::{
 };
 use super::handlers::Cluster;
 use crate::node::{
-    Node,
+    Node, Topology,
     error::{Code, Error, Result},
     operations::Kind,
     recovery::{RecoveryStep, Survivor},
@@ -45,7 +45,7 @@ pub(crate) struct Consent {
 
 impl Cluster {
     pub(super) async fn take_recovery_step(&self, step: RecoveryStep) -> Result<Survivor> {
-        take_own_step(&self.node, step).await
+        take_own_step(self.node.topology(), step).await
     }
 
     /// As [`coordinate`].
@@ -66,7 +66,7 @@ pub(crate) async fn coordinate(
 ) -> Result<Report> {
     let progress = accepts_loss
         .then(|| node.monitor().operations.begin(Kind::Recovery, format!("recovering zone {zone}")));
-    let own = take_own_step(node, RecoveryStep::Inspect).await?;
+    let own = take_own_step(node.topology(), RecoveryStep::Inspect).await?;
     let inquiry = Inquiry::of(nodes, own.named()).await;
     inquiry.check_refusals().map_err(Error::invalid)?;
     let found = Situation::of(zone, &own, &inquiry.answers).map_err(Error::invalid)?;
@@ -104,11 +104,9 @@ pub(crate) async fn coordinate(
     Ok(settled.report())
 }
 
-async fn take_own_step(node: &Node, step: RecoveryStep) -> Result<Survivor> {
-    let set = node
-        .topology()
-        .zoned_set()
-        .ok_or_else(|| Error::new(Code::NoMember, "this node is in no replica set"))?;
+async fn take_own_step(topology: &Topology, step: RecoveryStep) -> Result<Survivor> {
+    let set =
+        topology.zoned_set().ok_or_else(|| Error::new(Code::NoMember, "this node is in no replica set"))?;
     set.recover(step).await
 }
 

@@ -79,31 +79,30 @@ pub(crate) use emberkeep_storage::{
 
 use self::{
     access::Access,
-    configuration::ConfigStore,
     error::{Code, Error, Result},
     export::{ExportName, Loaded, Saved},
     import_mode::ImportMode,
     replication::ReplicatedLog,
-    settings::LiveSettings,
     status::HealthMonitor,
     storage::Storage,
-    topology::{Topology, role::Promotion},
+    topology::role::Promotion,
     traffic::Traffic,
 };
 pub(crate) use self::{
     blocking::{run_blocking, run_for},
-    configuration::{clock_lag, functions, joins, set_settings, upgrade, users},
+    configuration::{ConfigStore, clock_lag, functions, joins, set_settings, upgrade, users},
     entries::{store, transaction},
     events::messages,
     report::{finding, operations, set_state, sizing},
     settings::{
+        LiveSettings,
         inheritance::Inheritance,
         of_set::{ChangeSet, Changed},
     },
     status::{load::LoadHistory, verdict},
     storage::policy::Policy,
     time::skew,
-    topology::{recovery, zone_state},
+    topology::{Topology, recovery, zone_state},
 };
 pub use self::{
     entries::{

@@ -101,7 +101,7 @@ impl PeerHandlers {
     }
 
     pub(super) fn layout(&self) -> Layout {
-        Layout::of(&self.node, &self.consensus, &self.links.reports)
+        Layout::of(self.node.topology(), &self.consensus, &self.links.reports)
     }
 
     /// Makes all applied entries durable in the log of the engine.
@@ -171,7 +171,7 @@ impl Answer for PeerHandlers {
         Box::pin(async {
             let told = self.ask_leader().await;
             let mut status = self.facts().status();
-            // A primary of release 84258ad leaves out some fields.
+            // A primary of preview 2 leaves out some fields.
             for (name, value) in told.iter().filter_map(Value::as_object).flatten() {
                 status[name] = value.clone();
             }
@@ -263,7 +263,7 @@ impl Respond for PeerHandlers {
             let cut = |_| "the message is cut off".to_owned();
             let time = match kind {
                 HITS | ACCESS_STATE => {
-                    // It locks stripes, which a script may hold.
+                    // This call locks stripes, which a script may hold.
                     let node = self.node.clone();
                     let noted = spawn_blocking(move || match kind {
                         HITS => node.receive_hits(&request),

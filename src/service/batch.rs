@@ -183,8 +183,9 @@ impl Service {
         let ops = Vec::from_iter(parts.iter().map(|part| part.op));
         let placement = self.node.placement();
         let nodes = placement.as_ref().map(|placement| placement.map.nodes(set)).unwrap_or_default();
-        let asked =
-            async { self.ask(call, &Hop::to_set(&self.node, nodes, &call.headers)?, &ops, room).await };
+        let asked = async {
+            self.ask(call, &Hop::to_set(self.node.topology(), nodes, &call.headers)?, &ops, room).await
+        };
         asked.await.unwrap_or_else(|error| vec![Err(error); ops.len()])
     }
 

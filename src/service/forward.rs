@@ -28,7 +28,7 @@ use super::{
 use crate::{
     name,
     node::{
-        Lsn, Node,
+        Lsn, Node, Topology,
         error::{Code, Error, Result},
         replication::{Advertised, Link},
     },
@@ -91,10 +91,10 @@ impl Hop {
     }
 
     /// A hop to one of these nodes of another replica set.
-    pub(super) fn to_set(node: &Node, nodes: &[Advertised], request: &HeaderMap) -> Result<Hop> {
+    pub(super) fn to_set(topology: &Topology, nodes: &[Advertised], request: &HeaderMap) -> Result<Hop> {
         let by = request.get(FORWARDED_BY);
         let hops = by.and_then(|by| SETS.iter().position(|sets| sets == by)).map_or(0, |at| at + 1);
-        let (Some(by), Some(to)) = (SETS.get(hops).cloned(), node.way_to(nodes)) else {
+        let (Some(by), Some(to)) = (SETS.get(hops).cloned(), topology.way_to(nodes)) else {
             let what = "the key is moving to another replica set, and nothing was done: repeat the request";
             return Err(Error::new(Code::Moving, what));
         };
@@ -126,10 +126,10 @@ impl Hop {
 
 /// Refuses a request that was meant for another receiver: another cluster that had this address, or the original
 /// of this detached copy. A replica of the copy would receive the map of the live cluster.
-pub(crate) fn check_received(node: &Node, kind: Kind, request: &HeaderMap) -> Result<()> {
-    let is_other = |of: &HeaderValue| node.placement().is_none_or(|placement| *of != *placement.map.cluster);
-    let what = if node.topology().is_detached() && (kind == Kind::Peer || request.contains_key(FORWARDED_BY))
-    {
+pub(crate) fn check_received(topology: &Topology, kind: Kind, request: &HeaderMap) -> Result<()> {
+    let is_other =
+        |of: &HeaderValue| topology.placement().is_none_or(|placement| *of != *placement.map.cluster);
+    let what = if topology.is_detached() && (kind == Kind::Peer || request.contains_key(FORWARDED_BY)) {
         "the server at this address is a detached copy, which serves no other node and no backup: see its /health"
     } else if request.get(CLUSTER).is_some_and(is_other) {
         "the request was forwarded by another cluster than that of this node, and nothing was done"

@@ -156,13 +156,13 @@ impl Service {
     /// A hop to one of these nodes of another set. Skips nodes that refuse a connection.
     async fn hop_to_set(&self, nodes: &[Advertised], headers: &HeaderMap) -> Result<Hop> {
         for _ in 1..nodes.len() {
-            let hop = Hop::to_set(&self.node, nodes, headers)?;
+            let hop = Hop::to_set(self.node.topology(), nodes, headers)?;
             if Box::pin(self.is_reachable(&hop, headers)).await {
                 return Ok(hop);
             }
             self.node.avoid(&hop.to);
         }
-        Hop::to_set(&self.node, nodes, headers)
+        Hop::to_set(self.node.topology(), nodes, headers)
     }
 
     /// Waits while the replica set elects a primary, perhaps this node, or has yet to notice that it needs one.

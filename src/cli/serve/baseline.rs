@@ -8,7 +8,7 @@ use std::{io, os::unix::fs::MetadataExt, path::Path};
 use emberkeep_storage::{Position, WritesSince};
 use serde::{Deserialize, Serialize};
 
-use crate::node::{AckBarrier, Node, users::hex_hash};
+use crate::node::{AckBarrier, ConfigStore, Node, users::hex_hash};
 
 const NOTE: &str = ".redis-baseline";
 
@@ -57,7 +57,7 @@ impl Baseline {
             baseline.position.as_ref().map_or(Ok(Position::default()), |text| text.parse()).ok()?;
         let writes = node.engine().writes_since(position).ok()?;
         let is_unwritten = writes == WritesSince::Nothing || was_clearing && writes == WritesSince::Flushes;
-        (is_unwritten && digests(node).ok()? == baseline.functions).then_some(baseline)
+        (is_unwritten && digests(node.config()).ok()? == baseline.functions).then_some(baseline)
     }
 
     /// Records that the current data came from these files. A failure only loses the proof, so it does not stop the startup.
@@ -65,7 +65,7 @@ impl Baseline {
         let store = || {
             let position = node.engine().position().wait().map_err(io::Error::other)?;
             let baseline =
-                Baseline { position: Some(position.to_string()), functions: digests(node)?, files };
+                Baseline { position: Some(position.to_string()), functions: digests(node.config())?, files };
             node.storage().write_note(NOTE, &serde_json::to_string(&baseline)?)
         };
         if !node.storage().is_memory_only()
@@ -76,7 +76,7 @@ impl Baseline {
     }
 }
 
-fn digests(node: &Node) -> io::Result<Vec<String>> {
-    let functions = node.config().functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
+fn digests(config: &ConfigStore) -> io::Result<Vec<String>> {
+    let functions = config.functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
     Ok(functions.libraries.iter().map(|library| hex_hash(library.code.as_bytes())).collect())
 }

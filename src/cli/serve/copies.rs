@@ -21,7 +21,7 @@ use crate::{
     cli::peers::is_own,
     config::ServerSettings,
     node::{
-        Node, Opening,
+        Node, Opening, Topology,
         error::{Error, Result},
         replication::{Advertised, show_id},
         role::{
@@ -80,7 +80,7 @@ impl Startup<'_> {
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
-        let has_moved = || !follows && own_set(&node).iter().any(|at| is_own(at, self.http));
+        let has_moved = || !follows && own_set(node.topology()).iter().any(|at| is_own(at, self.http));
         match &origin {
             Origin::Detached(why) if names_others || origin == Origin::by_operator() => {
                 return self.detach(node, why);
@@ -196,7 +196,8 @@ impl Startup<'_> {
 
     /// Another node that the cluster map lists for this set, and that still serves it.
     fn find_original(&self, node: &Node) -> Result<Option<Address>> {
-        let others: Vec<_> = own_set(node).into_iter().filter(|at| !is_own(at, self.http)).collect();
+        let others: Vec<_> =
+            own_set(node.topology()).into_iter().filter(|at| !is_own(at, self.http)).collect();
         if others.is_empty() {
             return Ok(None);
         }
@@ -220,8 +221,8 @@ impl Startup<'_> {
 }
 
 /// The nodes that the cluster map lists for the set of this node.
-fn own_set(node: &Node) -> Vec<Address> {
-    let Some(placement) = node.placement() else { return vec![] };
+fn own_set(topology: &Topology) -> Vec<Address> {
+    let Some(placement) = topology.placement() else { return vec![] };
     placement.map.nodes(placement.own).iter().map(|listed| listed.http.clone()).collect()
 }
 

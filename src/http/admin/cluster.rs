@@ -16,12 +16,15 @@ use crate::{
         message::{error::Result, json::json_reply, query::Query},
     },
     node::{
-        Node,
+        Topology,
         error::{Code, Error},
         upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
     },
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
-    replies::cluster::{self as reply, Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
+    replies::{
+        cluster as reply,
+        cluster::{Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
+    },
 };
 
 /// The zones of each set, by its number.
@@ -68,8 +71,8 @@ pub(super) fn describe(app: &App, placement: &Placement, zones: &SetZones) -> re
 }
 
 /// The advice of the autoscaler.
-pub(super) fn describe_size(node: &Node) -> Option<Autoscale> {
-    let (wanted_nodes, sizing) = (node.topology().wanted_nodes()?, node.topology().cluster_sizing()?);
+pub(super) fn describe_size(topology: &Topology) -> Option<Autoscale> {
+    let (wanted_nodes, sizing) = (topology.wanted_nodes()?, topology.cluster_sizing()?);
     let advice = sizing.advice?;
     Some(Autoscale {
         automatic: sizing.is_automatic,
@@ -80,11 +83,11 @@ pub(super) fn describe_size(node: &Node) -> Option<Autoscale> {
 }
 
 /// The zone policy, and the sets that do not follow it yet. `None` if no set uses zones.
-pub(super) fn describe_zones(node: &Node, sets: &SetZones) -> Option<Zones> {
+pub(super) fn describe_zones(topology: &Topology, sets: &SetZones) -> Option<Zones> {
     if sets.values().all(|set| set.members.is_empty()) {
         return None;
     }
-    let policy = &node.topology().stored_zones().policy;
+    let policy = &topology.stored_zones().policy;
     let pending = |(number, set): (&u16, &ZoneState)| {
         let what = match set.policy.revision < policy.revision {
             true => "it does not answer, or does not have the setting yet".to_owned(),

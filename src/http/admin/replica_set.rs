@@ -51,8 +51,8 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         operations: Some(app.node.monitor().all_operations()),
         format_version: Some(app.node.config().format_version()),
         cluster: placement.map(|placement| cluster::describe(&app, &placement, &zones)),
-        zones: cluster::describe_zones(&app.node, &zones),
-        autoscale: cluster::describe_size(&app.node),
+        zones: cluster::describe_zones(app.node.topology(), &zones),
+        autoscale: cluster::describe_size(app.node.topology()),
         spares: spares.iter().map(Address::to_string).collect(),
     };
     Ok(json_reply(json!(status)))

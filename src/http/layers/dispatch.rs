@@ -99,7 +99,7 @@ fn context(Scope { state: app, endpoint }: &Scope<App>, request: &Request) -> Re
         || map.keys().any(|name| name.as_str().starts_with("emberkeep-") || name == headers::CONSISTENCY)
     {
         (cx.consistency, cx.min_seq) = (headers::consistency(map)?, headers::min_seq(map)?);
-        forward::check_received(&app.node, kind, map)?;
+        forward::check_received(app.node.topology(), kind, map)?;
     }
     Ok(cx)
 }

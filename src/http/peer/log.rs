@@ -33,7 +33,7 @@ use crate::{
         server::guarded::take_over,
     },
     node::{
-        Lsn, Node,
+        ConfigStore, Lsn,
         access::Pass,
         error::{Code, Error},
         replication::Advertised,
@@ -124,7 +124,7 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
     let after = query.text("after")?.map_or(Some(0), |after| after.parse().ok());
     let after = Lsn(after.ok_or_else(|| Error::invalid("after must be a log sequence number"))?);
     let format_max = format_max(&request);
-    refuse_old(&app.node, format_max)?;
+    refuse_old(app.node.config(), format_max)?;
     let description = if request.headers().get("prefer").is_some_and(|prefer| prefer == "respond-async") {
         let Poll::Ready(description) = app.source.verified_snapshot(after).await else {
             return Ok(reply(StatusCode::ACCEPTED, Body::empty()));
@@ -138,7 +138,7 @@ pub(crate) async fn snapshot(State(app): Shared, request: Request) -> Result<Res
         description
     };
     // The format may have changed while the snapshot was taken.
-    refuse_old(&app.node, format_max)?;
+    refuse_old(app.node.config(), format_max)?;
     Ok(match description {
         Some(bytes) => reply(StatusCode::OK, Body::from(bytes)),
         None => reply(StatusCode::NO_CONTENT, Body::empty()),
@@ -204,7 +204,7 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     let replica = address("http")?.map(|http| Advertised { http, resp });
     upgrade::check(&request, PROTOCOL)?;
     let format_max = format_max(&request);
-    refuse_old(&app.node, format_max)?;
+    refuse_old(app.node.config(), format_max)?;
     let (source, place) = (app.source.clone(), app.source.place()?);
     let log = run_blocking(move || source.log(after)).await?;
     if !takes_leases(&request) {
@@ -244,8 +244,8 @@ fn takes_leases(request: &Request) -> bool {
 
 /// Refuses a caller that cannot read the format of the data. The error is not `NeedsUpgrade`: a replica takes status 409 for a
 /// fork, and would advise discarding data.
-fn refuse_old(node: &Node, format_max: u16) -> Result<()> {
-    let version = node.config().format_version();
+fn refuse_old(config: &ConfigStore, format_max: u16) -> Result<()> {
+    let version = config.format_version();
     if version > format_max { Err(Error::invalid(too_new(version)).into()) } else { Ok(()) }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    node::Node,
+    node::Topology,
     placement::zone_policy::ZonePolicy,
     replica_set::{
         health::report::Reports,
@@ -21,14 +21,11 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub fn of(node: &Node, consensus: &Consensus, reports: &Reports) -> Layout {
-        let stored = node.topology().stored_zones();
+    pub fn of(topology: &Topology, consensus: &Consensus, reports: &Reports) -> Layout {
+        let stored = topology.stored_zones();
         let zone_of = |id: u64| {
-            let reported = if id == consensus.id() {
-                node.topology().zone().cloned()
-            } else {
-                reports.zone(id).flatten()
-            };
+            let reported =
+                if id == consensus.id() { topology.zone().cloned() } else { reports.zone(id).flatten() };
             (id, reported.or_else(|| stored.members.get(&id).cloned()))
         };
         let zones = consensus.members().into_keys().map(zone_of).collect();

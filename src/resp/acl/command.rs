@@ -11,7 +11,7 @@ use super::{
 use crate::{
     node::{
         Node,
-        access::Pass,
+        access::{Access, Pass},
         users::{DEFAULT_USER, User},
     },
     resp::{
@@ -66,9 +66,9 @@ pub fn acl<'a>(
     })
 }
 
-fn refuse_api_keys<'n>(node: &Node, mut names: impl Iterator<Item = &'n str>) -> Done {
-    let keys = HashSet::<_>::from_iter(node.access().grants()?.into_iter().map(|grant| grant.name));
-    if let Some(name) = names.find(|name| keys.contains(*name) && node.access().user(name).is_none()) {
+fn refuse_api_keys<'n>(access: &Access, mut names: impl Iterator<Item = &'n str>) -> Done {
+    let keys = HashSet::<_>::from_iter(access.grants()?.into_iter().map(|grant| grant.name));
+    if let Some(name) = names.find(|name| keys.contains(*name) && access.user(name).is_none()) {
         return Err(Fail::error(format_args!(
             "'{name}' is an API key: see `emberkeep key add` and `key revoke`"
         )));
@@ -78,7 +78,7 @@ fn refuse_api_keys<'n>(node: &Node, mut names: impl Iterator<Item = &'n str>) ->
 
 async fn set_user(shared: &Shared, by: &Pass, args: Args<'_>) -> Done {
     let (node, name) = (&shared.node, user_rules::check_name(&args[2]).map_err(Fail::error)?);
-    refuse_api_keys(node, [name].into_iter())?;
+    refuse_api_keys(node.access(), [name].into_iter())?;
     if args.bytes() > RULES_LEN_MAX {
         return Err(Fail::error(format_args!("the rules are too long, max={RULES_LEN_MAX}")));
     }
@@ -114,30 +114,33 @@ async fn delete_users(node: &Arc<Node>, by: &Pass, names: Args<'_>) -> Result<i6
     if names().any(|name| name == DEFAULT_USER) {
         return Err(Fail::text("ERR The 'default' user cannot be removed"));
     }
-    refuse_api_keys(node, names())?;
+    refuse_api_keys(node.access(), names())?;
     node.access()
         .change_users(by, |users| Ok(names().filter_map(|name| users.all.remove(name)).count() as i64))
         .await
 }
 
 /// The API keys and those of `users` that a client may see. A key other than an admin's sees only itself, and no hash of a key is shown.
-fn visible(node: &Node, own: &Permissions, users: Vec<String>) -> Result<Vec<(User, Permissions)>, Fail> {
+fn visible(access: &Access, own: &Permissions, users: Vec<String>) -> Result<Vec<(User, Permissions)>, Fail> {
     let of_key = |grant| (User { is_on: true, ..User::default() }, Permissions::of_key(grant));
     if let Some(grant) = own.api_key.clone().filter(|_| !own.is_unlimited) {
         return Ok(vec![of_key(grant)]);
     }
-    let users = users.iter().filter_map(|name| {
-        node.access().user(name).map(|user| (user.clone(), Permissions::of_user(name, &user)))
-    });
-    Ok(node.access().grants()?.into_iter().map(Arc::new).map(of_key).chain(users).collect())
+    let users = users
+        .iter()
+        .filter_map(|name| access.user(name).map(|user| (user.clone(), Permissions::of_user(name, &user))));
+    Ok(access.grants()?.into_iter().map(Arc::new).map(of_key).chain(users).collect())
 }
 
 /// The subcommands that change no user.
 fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let all = || visible(&shared.node, &session.permissions, shared.node.access().user_names());
+    let all = || visible(shared.node.access(), &session.permissions, shared.node.access().user_names());
     let named = || {
-        let found =
-            visible(&shared.node, &session.permissions, vec![String::from_utf8_lossy(&args[2]).into_owned()]);
+        let found = visible(
+            shared.node.access(),
+            &session.permissions,
+            vec![String::from_utf8_lossy(&args[2]).into_owned()],
+        );
         found.map(|found| found.into_iter().rfind(|(_, permissions)| *permissions.name.as_bytes() == args[2]))
     };
     match (&args[1], args.len()) {

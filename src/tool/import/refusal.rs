@@ -53,7 +53,7 @@ impl Refusal {
         matches!(self, Refusal::Unsettled | Refusal::Unavailable | Refusal::Busy)
     }
 
-    /// Whether the refusal ends a copy, instead of being counted against one key.
+    /// Whether the refusal concerns the server or the login, and so is not counted against one key.
     pub fn concerns_all_keys(self) -> bool {
         matches!(
             self,

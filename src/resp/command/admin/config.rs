@@ -6,7 +6,7 @@ use super::numbers::{NUMBERS, Number};
 use crate::{
     config::units::{parse_bytes, parse_redis_bytes, parse_span, show_span},
     node::{
-        DATABASES, Fsync, Node, Policy, Scope,
+        DATABASES, Fsync, LiveSettings, Node, Policy, Scope,
         access::Pass,
         glob,
         live::Change,
@@ -146,7 +146,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
-        ("save", save_rule(&shared.node)),
+        ("save", save_rule(shared.node.live())),
         (
             "unixsocket",
             shared.config.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
@@ -240,7 +240,7 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], pending: &mut Pending) -> D
             pending.letters = Some(text.to_owned());
             setters.push(Box::new(|shared, _| shared.take_notifications()));
         }
-        w if is(w, "save") && text != save_rule(&shared.node) => {
+        w if is(w, "save") && text != save_rule(shared.node.live()) => {
             if shared.node.storage().is_memory_only() {
                 return Err(wrong("this server keeps nothing on a disk, restart it without --memory-only"));
             }
@@ -275,9 +275,8 @@ fn is_path(parameter: &[u8]) -> bool {
 }
 
 /// The timed snapshots as a `save` rule of Redis: seconds, and the number of changes.
-fn save_rule(node: &Node) -> String {
-    node.live()
-        .checkpoint_interval()
+fn save_rule(live: &LiveSettings) -> String {
+    live.checkpoint_interval()
         .map(|interval| format!("{} 1", interval.as_millis().div_ceil(1000)))
         .unwrap_or_default()
 }
