@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_come_back_in_both_dialects() {
+    fn field_deadlines_round_trip_in_both_dialects() {
         for dialect in [Dialect::Redis, Dialect::Valkey] {
             let mut encoder =
                 Encoder { len: 3, earliest: Some(UnixMillis(9)), ..Encoder::new(DataType::Hash, dialect) };

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_suspend_is_noticed_and_a_pause_of_the_process_is_none() {
+    async fn a_machine_suspend_is_detected_but_a_process_pause_is_not() {
         let (mut suspends, second) = (Suspends::new(Duration::ZERO), Duration::from_secs(1));
         tokio::time::advance(second).await;
         assert_eq!(suspends.awake_for(second), None);

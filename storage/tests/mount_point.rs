@@ -39,7 +39,7 @@ fn a_primary_a_replica_an_archive_and_a_restore_accept_a_fresh_volume() {
 }
 
 #[test]
-fn a_fresh_volume_for_the_ledger_is_no_ledger() {
+fn a_fresh_volume_does_not_count_as_an_existing_ledger() {
     let (disk, orphan) = (volume().disk, "/data/set/lost+found/#12");
     disk.write_file(orphan, b"orphan");
     assert!(!Ledger::exists(&disk, Path::new(DIR)).unwrap());

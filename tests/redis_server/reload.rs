@@ -60,7 +60,7 @@ fn after_any_write_no_file_is_loaded_even_into_an_empty_store() {
 }
 
 #[test]
-fn a_store_that_was_emptied_under_another_command_line_is_no_proof() {
+fn a_dump_is_not_loaded_into_a_store_emptied_under_another_command_line() {
     let site = site(&[]);
     let mut node = site.start("emberkeep", &[]);
     node.put("k", b"1");

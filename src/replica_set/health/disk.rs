@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_write_may_take_longer() {
+    fn a_large_write_is_allowed_more_time_than_a_small_one() {
         assert_eq!(excess_ms(Duration::from_secs(2), 100), 2000);
         assert_eq!(excess_ms(Duration::from_secs(2), 100 << 20), 0);
     }

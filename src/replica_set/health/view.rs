@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_write_is_a_reason_only_if_it_makes_no_progress() {
+    fn a_large_write_is_a_reason_to_step_down_only_if_it_stalls() {
         let mut facts = Facts { waiting: Some((Duration::from_secs(20), 16 << 20)), ..of([WELL; 3]) };
         assert_eq!((facts.handicap(), facts.assessment().trouble.unwrap().cause), (None, Cause::Transfer));
         facts.reports.values_mut().flatten().for_each(|report| report.idle_ms = 20_000);

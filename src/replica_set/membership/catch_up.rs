@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn loading_is_progress_and_a_copy_that_hangs_or_keeps_failing_is_none() {
+    async fn a_copy_is_overdue_if_it_hangs_or_keeps_failing_but_not_while_it_loads() {
         assert_eq!(judge(|_| copying(Operation::default())).await, (false, None));
         let hangs = |second| copying(Operation { idle_ms: 1000 * second, ..Operation::default() });
         assert_eq!(judge(hangs).await, (true, None));

@@ -45,7 +45,7 @@ fn packed(items: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn a_tree_is_a_vector_and_its_clones_do_not_change() {
+fn a_tree_behaves_like_a_vector_and_its_clones_do_not_change() {
     for seed in seeds(10) {
         let random = &mut Random::from_seed(seed_bytes(seed));
         let (mut tree, mut model, mut clones) = (Tree::default(), Vec::new(), Vec::new());

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_template_gives_its_value_back_unless_it_is_cut_or_lacks_an_element() {
+    fn a_template_round_trips_unless_it_is_truncated_or_lacks_an_element() {
         let value = b"a one b two";
         let template = encode(1, value, &[(&value[2..5], 1), (&value[8..], 0)]);
         let list = [&b"two"[..], b"one"];
