@@ -6,11 +6,11 @@ use super::{
 };
 use crate::format::collection::{DataType, Element, Items, Packed, Step, put_item};
 
-/// A small collection has at most this many items …
+/// The maximum number of items in a small collection.
 const SMALL_COUNT_MAX: usize = 128;
-/// … of this many bytes together.
+/// The maximum total bytes of the items in a small collection.
 const SMALL_LEN_MAX: usize = 4096;
-/// A large one becomes small again at one part in this many of both limits, so that it does not change its form back and forth.
+/// A large collection becomes small again at both limits divided by this, so that it does not flip between the two forms.
 const SHRUNK_PART: usize = 4;
 
 /// Whether a collection stays packed.
@@ -18,7 +18,7 @@ pub(crate) fn is_small(packed: Packed<'_>) -> bool {
     packed.count <= SMALL_COUNT_MAX && packed.items.0.len() <= SMALL_LEN_MAX
 }
 
-/// About the most that these steps add to the charge of a collection. `small`: its items, if it is small.
+/// An approximate upper bound on what these steps add to the charge of a collection. `small`: its items, if it is small.
 pub(crate) fn growth_max(data_type: DataType, small: Option<Packed<'_>>, steps: &[u8]) -> u64 {
     let in_trees = |item: &[u8]| match data_type {
         DataType::List | DataType::Stream => charge_of(item.len()),

@@ -65,7 +65,7 @@ fn one_item(parts: &[&[u8]]) -> Item {
     item
 }
 
-/// What `named` has for an item of a stream, with its length.
+/// The item in `named` for a pending entry of a stream, with its length.
 fn owner_of(item: &[u8]) -> Option<Item> {
     let Element { name, value, .. } = (item[0] == PENDING).then(|| Element::of(DataType::Stream, item))?;
     let Ok(Record::Pending(pending)) = Record::read(name, value) else { unreachable!("checked by decode") };
@@ -104,13 +104,13 @@ impl Large {
 
     /// The memory charged, in bytes.
     pub(crate) fn charge(&self) -> u64 {
-        // Not the index of pending entries: a higher charge would evict from the full cache of an earlier release.
+        // Excludes the index of pending entries: a higher charge would evict from the full cache of an earlier release.
         BASE_CHARGE
             + self.ordered.charge()
             + if self.data_type == DataType::Stream { 0 } else { self.named.charge() }
     }
 
-    /// At least the length of its items when they are packed.
+    /// An upper bound on the length of the items when they are packed.
     pub(crate) fn packed_len_max(&self) -> usize {
         self.ranked().0.charge() as usize
     }
@@ -226,7 +226,7 @@ impl Large {
         self.ordered.splice(0, 0, Items(&named));
     }
 
-    /// Whether all items of a stream are below these, which ascend.
+    /// Whether all items of this stream sort before `items`, which ascend.
     fn is_below(&self, mut items: Items<'_>) -> bool {
         items.next().is_none_or(|first| self.find(Element::of(self.data_type, first).name) == Err(self.len()))
     }
@@ -296,7 +296,7 @@ impl Large {
         self.named.splice(rank, replaced, Items(&one_item(&[&hash, item])));
     }
 
-    /// What `ordered` has for an item of `named`, with its length.
+    /// The item in `ordered` for an item of `named`, with its length.
     fn order_of(&self, item: &[u8]) -> Option<Item> {
         match self.data_type {
             DataType::SortedSet => Some(one_item(&[item])),

@@ -32,7 +32,7 @@ fn name(kind: u8, texts: &[&[u8]], id: Option<StreamId>) -> Vec<u8> {
 }
 
 impl<'a> Collection<'a> {
-    /// Itself as a stream; `None` for another type.
+    /// Views this collection as a stream; `None` for another type.
     pub fn stream(self) -> Option<Stream<'a>> {
         let (len, next) = (self.data_type() == DataType::Stream).then(|| self.seek(&[HEADER]))?;
         let header = match next.map(|item| record(Element::of(DataType::Stream, item))) {
@@ -44,12 +44,12 @@ impl<'a> Collection<'a> {
 }
 
 impl<'a> Stream<'a> {
-    /// The number of its entries.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it has no entry.
+    /// Whether the stream has no entry.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -60,7 +60,7 @@ impl<'a> Stream<'a> {
         Header { last_id: last.unwrap_or_default().max(self.header.last_id), ..self.header }
     }
 
-    /// The number of entries that it has ever had.
+    /// The number of entries that were ever added.
     pub fn added(&self) -> u64 {
         self.header.removed.saturating_add(self.len as u64)
     }
@@ -115,7 +115,7 @@ impl<'a> Stream<'a> {
         as_group(self.of.get(&name(GROUP, &[group], None))?)
     }
 
-    /// All of them, in no particular order.
+    /// All consumer groups, in no particular order.
     pub fn groups(&self) -> impl Iterator<Item = Group<'a>> + use<'a> {
         self.of.range(self.ranks_of(vec![GROUP])).filter_map(as_group)
     }
@@ -125,7 +125,7 @@ impl<'a> Stream<'a> {
         as_consumer(self.of.get(&name(CONSUMER, &[group, consumer], None))?)
     }
 
-    /// All of a group, in no particular order.
+    /// All consumers of a group, in no particular order.
     pub fn consumers(&self, group: &[u8]) -> impl Iterator<Item = Consumer<'a>> + use<'a> {
         self.of.range(self.consumer_ranks(group)).filter_map(as_consumer)
     }

@@ -27,7 +27,7 @@ fn below(random: &mut Random, end: usize) -> usize {
     random.below(end as u64) as usize
 }
 
-/// Some are empty, some longer than a leaf, and many share their first eight bytes or end in zeros.
+/// A random name. Some are empty, some longer than a leaf, and many share their first eight bytes or end in zeros.
 fn name(random: &mut Random) -> Vec<u8> {
     let number = below(random, 120);
     match below(random, 8) {
@@ -103,7 +103,7 @@ fn plain_of(blob: &Blob) -> Plain {
     Plain::new(view.data_type(), view.iter())
 }
 
-/// Applies a random step to the model, and appends it. It leaves an element.
+/// Applies a random step to the model, and appends it to `steps`. Never empties the collection.
 fn step(model: &mut Plain, grows: bool, random: &mut Random, steps: &mut Vec<u8>) {
     let (data_type, len) = (model.data_type, model.elements.len());
     let adds = len < 2 || (below(random, 8) > 0) == grows;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use crate::{allocator::MAPPED_MIN, format::collection::Items, prefetch::prefetch};
 
-/// A leaf of several items has at most this many bytes …
+/// The maximum bytes of a leaf with several items.
 const LEAF_LEN_MAX: usize = if cfg!(test) { 64 } else { 1000 };
-/// … and items, which bounds the search in it.
+/// The maximum number of items in a leaf, which bounds the search in it.
 const LEAF_COUNT_MAX: usize = if cfg!(test) { 4 } else { 64 };
 /// Children of an inner node.
 const FANOUT: usize = if cfg!(test) { 4 } else { 32 };
@@ -46,7 +46,7 @@ pub(super) fn charge_of(item_len: usize) -> u64 {
     (if item_len < MAPPED_MIN { own } else { own.next_multiple_of(4096) }) as u64
 }
 
-/// The first eight bytes. If those of two items differ, they have the order of the items.
+/// The first eight bytes of an item. Prefixes that differ compare as their items do.
 fn prefix(item: &[u8]) -> u64 {
     let short =
         || item.iter().zip((0..8).rev()).fold(0, |all, (byte, at)| all | u64::from(*byte) << (8 * at));
@@ -281,7 +281,7 @@ fn grouped(children: Vec<Child>) -> Vec<Child> {
 
 /// A splice on its way down to one leaf.
 struct Splice<'a> {
-    /// What is left to do.
+    /// The number of items still to remove, and the items still to insert.
     removed: usize,
     items: Items<'a>,
     /// Number and charge of the items that were removed, and of those that were added.

@@ -44,12 +44,12 @@ impl<'a> Collection<'a> {
         self.data_type
     }
 
-    /// Whether it is packed into one allocation, and not a tree.
+    /// Whether the collection is packed into one allocation, and not a tree.
     pub fn is_small(self) -> bool {
         matches!(self.form, Form::Small(_))
     }
 
-    /// The number of its elements.
+    /// The number of elements.
     pub fn len(self) -> usize {
         match self.form {
             Form::Small(packed) if packed.has_deadlines => self.iter().count(),
@@ -58,7 +58,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Whether it has no element.
+    /// Whether the collection has no element.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }

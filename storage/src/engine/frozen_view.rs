@@ -23,13 +23,13 @@ use crate::{
     lsn::Lsn,
 };
 
-/// The old entries of a view may take one part in this many of the data in memory, and at least [`KEPT_BYTES_MIN`].
+/// The old entries of a view may take the data in memory divided by this, and at least [`KEPT_BYTES_MIN`].
 const KEPT_PART: u64 = 8;
 const KEPT_BYTES_MIN: u64 = 64 << 20;
 /// The slots that are visited under one lock, and the most entries of a page.
 const PAGE: usize = 64;
 
-/// The entries of one moment. It returns each of them once. See [`Engine::freeze`].
+/// A view of the entries at one moment, which returns each entry once. See [`Engine::freeze`].
 #[derive(Debug)]
 pub struct FrozenView {
     core: Arc<Core>,

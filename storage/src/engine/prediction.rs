@@ -20,17 +20,17 @@ use crate::{
     settings::Eviction,
 };
 
-/// The entries of the miniature of today's size. It takes up to twice as many: then all four need 11 MiB.
+/// The most entries to sample for the miniature of the current size. It holds up to twice as many: then all four need 11 MiB.
 const ENTRIES_MAX: f64 = 6000.0;
-/// A small cache samples this part of its keys, because a sampled access costs as much as two others. But it takes this many entries.
+/// The share of keys to sample, low because a sampled access costs as much as two others. Raised to reach [`ENTRIES_MIN`].
 const RATE: f64 = 0.01;
 const ENTRIES_MIN: f64 = 1500.0;
 /// The sample is drawn again if its rate is wrong by this factor.
 const DRIFT_MAX: f64 = 1.8;
-/// Sampling begins above this part of a limit, and ends below that one.
+/// Sampling begins above this share of a limit, and ends below [`FILL_OFF`].
 const FILL_ON: f64 = 0.45;
 const FILL_OFF: f64 = 0.25;
-/// A sampled entry takes at most one part in this many of the miniature of today's size.
+/// A sampled entry takes at most the capacity of the miniature of the current size divided by this.
 const CHARGE_PART: u64 = 16;
 const RANKS: f64 = (1u64 << 32) as f64;
 

@@ -37,7 +37,7 @@ impl StringView {
         self.len
     }
 
-    /// Whether it has no byte.
+    /// Whether the string is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -67,7 +67,7 @@ pub(crate) struct InflatedCache(Mutex<Cached>);
 
 #[derive(Debug, Default)]
 struct Cached {
-    /// By the address of the compressed bytes. Those never change, and `order` keeps their address from being reused.
+    /// Keyed by the address of the compressed bytes. Those never change, and `order` keeps their address from being reused.
     inflated: HashMap<usize, Blob>,
     order: VecDeque<Blob>,
     bytes: u64,

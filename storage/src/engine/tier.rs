@@ -36,23 +36,23 @@ pub struct TierStats {
     pub resident_target: u64,
     /// Bytes of the entries in memory.
     pub resident_bytes: u64,
-    /// The part of them that cannot spill: keys, stubs, short values and large collections.
+    /// The resident bytes that cannot spill: keys, stubs, short values and large collections.
     pub unspillable_bytes: u64,
-    /// Above this many of those, writes evict or are refused.
+    /// Above this many unspillable bytes, writes evict or are refused.
     pub unspillable_max: u64,
     /// The unspillable bytes of the entries that the [scope](crate::Scope) of eviction keeps.
     pub protected_bytes: u64,
     /// Bytes of the values in the tier.
     pub cold_bytes: u64,
-    /// The disk space of its file.
+    /// The disk space of the tier's file.
     pub file_bytes: u64,
-    /// Bytes that were written to it.
+    /// Bytes that were written to the tier.
     pub written_bytes: u64,
     /// How long each read of a value took, in nanoseconds.
     pub read_times: Distribution,
     /// Why values cannot spill or be read at the moment.
     pub problem: Option<Error>,
-    /// For how long its disk has been hanging; zero if it does not.
+    /// For how long the tier's disk has been hanging; zero if it is not.
     pub hung_for: Duration,
 }
 
@@ -83,17 +83,17 @@ impl Pins {
         self.0.add_if(key, |len| len.is_some_and(|len| len <= room));
     }
 
-    /// The memory that its cold values take once they are loaded.
+    /// The memory that the pinned cold values take once they are loaded.
     pub fn bytes(&self) -> usize {
         self.0.bytes
     }
 
-    /// Whether all its values are in memory.
+    /// Whether all pinned values are in memory.
     pub fn is_loaded(&self) -> bool {
         self.0.is_loaded()
     }
 
-    /// Loads about a megabyte of its values in parallel, so that a timeout of the caller measures progress.
+    /// Loads about a megabyte of the pinned values in parallel, so that a timeout of the caller measures progress.
     ///
     /// # Errors
     /// `TooLarge` above 256 MiB; else as [`Engine::load`].
@@ -104,12 +104,12 @@ impl Pins {
 }
 
 impl Engine {
-    /// The settings with which its tier was opened.
+    /// The settings with which the tier was opened.
     pub fn tier(&self) -> Option<&TierSettings> {
         self.core.index.tier().map(|(tier, _)| &tier.settings)
     }
 
-    /// `None` without a tier.
+    /// The statistics of the tier; `None` without a tier.
     pub fn tier_stats(&self) -> Option<TierStats> {
         let (tier, budget) = self.core.index.tier()?;
         let max_resident = tier.limits().own;
@@ -151,7 +151,7 @@ impl Engine {
         })
     }
 
-    /// No pins yet.
+    /// Creates an empty set of pins.
     pub fn pins(&self) -> Pins {
         Pins(PinSet::new(IndexOf(self.core.clone())))
     }
@@ -221,7 +221,7 @@ impl Core {
         }
     }
 
-    /// Starts the thread that spills. Nobody joins it, so a tier that hangs does not keep the engine from closing.
+    /// Starts the thread that spills. It is never joined, so a tier that hangs does not keep the engine from closing.
     pub(super) fn start_spiller(self: &Arc<Self>) -> Result<()> {
         if let Some((tier, _)) = self.index.tier()
             && self.background == Background::Threads

@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Engine {
-    /// The format version of the data directory. Without one it begins at 2.
+    /// The format version of the data directory. An engine without a directory begins at 2.
     pub fn format_version(&self) -> u16 {
         self.core.format_version()
     }
@@ -39,7 +39,7 @@ impl Core {
         self.format.load(Ordering::Acquire) as u16
     }
 
-    /// Whether it may hold collections.
+    /// Whether the data set may hold collections.
     #[inline]
     pub(crate) fn is_upgraded(&self) -> bool {
         self.format_version() >= FORMAT_VERSION_COLLECTIONS

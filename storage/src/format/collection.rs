@@ -76,7 +76,7 @@ pub enum DataType {
 }
 
 impl DataType {
-    /// All of them.
+    /// All types.
     pub const ALL: [DataType; 5] =
         [DataType::List, DataType::Hash, DataType::Set, DataType::SortedSet, DataType::Stream];
 
@@ -109,7 +109,7 @@ pub enum Tag {
     String,
     /// A whole collection.
     Whole(DataType),
-    /// A part of one.
+    /// A part of a collection.
     Part(DataType),
     /// A change of a collection; `None`: of a string.
     Edit(Option<DataType>),
@@ -204,7 +204,7 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Appends it as an item, with its length.
+    /// Appends the element as an item, with its length.
     pub(crate) fn encode(&self, data_type: DataType, out: &mut Vec<u8>) {
         match data_type {
             DataType::List | DataType::Set => put_item(out, &[self.name]),
@@ -336,7 +336,7 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// Returns their number.
+/// Checks the items, and returns their number.
 fn check_items(data_type: DataType, bytes: &[u8]) -> Result<usize, Defect> {
     let (mut r, mut count) = (Reader::new(bytes), 0);
     while r.remaining() > 0 {

@@ -159,9 +159,9 @@ pub struct Pending<'a> {
     pub group: &'a [u8],
     /// The id of the entry, which may have been removed.
     pub id: StreamId,
-    /// Who has it.
+    /// The consumer that owns the entry.
     pub consumer: &'a [u8],
-    /// Since when, in milliseconds since 1970.
+    /// When the entry was last delivered, in milliseconds since 1970.
     pub delivered_at: u64,
     /// How often it was delivered.
     pub deliveries: u64,
@@ -176,9 +176,9 @@ pub enum Record<'a> {
     Header(Header),
     /// A consumer group.
     Group(Group<'a>),
-    /// One of its consumers.
+    /// A consumer of a group.
     Consumer(Consumer<'a>),
-    /// One of its pending entries.
+    /// A pending entry of a group.
     Pending(Pending<'a>),
 }
 
@@ -219,7 +219,7 @@ impl<'a> Record<'a> {
         n.finish().and(v.finish()).map(|()| record)
     }
 
-    /// Writes it into `buffer`, and returns its name and its value.
+    /// Writes the record into `buffer`, and returns its name and its value.
     pub fn encode<'b>(&self, buffer: &'b mut Vec<u8>) -> (&'b [u8], &'b [u8]) {
         let optional = |number: Option<u64>| number.map_or(0, |number| number.saturating_add(1));
         buffer.clear();

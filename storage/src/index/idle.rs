@@ -1,4 +1,4 @@
-//! When each entry of a stripe was last used. It takes 4 bytes per slot, so policies that count uses instead do without.
+//! When each entry of a stripe was last used. This costs 4 bytes per slot, so policies that count uses do not track it.
 
 use crate::{index::slab::Slot, settings::Eviction};
 

@@ -51,7 +51,7 @@ pub(crate) struct Sampled {
 }
 
 impl Stripe {
-    /// `None` unless the slot has a live entry.
+    /// The entry in a slot as a sample; `None` unless it is live.
     pub(crate) fn sampled(&self, slot: Slot) -> Option<Sampled> {
         let entry = self.slab.get(slot).filter(|entry| entry.is_live())?;
         let charge = entry.blob().charge_bytes().try_into().unwrap_or(u32::MAX);
@@ -122,7 +122,7 @@ impl Miniatures {
         !entry.is_protected && u64::from(entry.charge) <= self.charge_max
     }
 
-    /// `found`: the entry in the real cache.
+    /// Records a read. `found`: the entry in the real cache.
     pub fn read(&mut self, hash: u64, found: Option<Sampled>, now: UnixMillis) {
         self.reads += 1;
         match found {
@@ -151,7 +151,7 @@ impl Miniatures {
         }
     }
 
-    /// `entry`: the new one; `None` for a delete.
+    /// Records a write. `entry`: the new entry; `None` for a delete.
     pub fn write(&mut self, hash: u64, entry: Option<Sampled>, now: UnixMillis) {
         let follows_miss =
             self.missed[hash as usize % MISSES_KEPT].take_if(|missed| *missed == hash).is_some();
@@ -185,7 +185,7 @@ impl Miniature {
         }
     }
 
-    /// `lookup`: of this key, which has not expired.
+    /// Stores a placeholder. `lookup`: the result of looking up this key, which has not expired.
     fn put(&mut self, hash: u64, mut lookup: Lookup, blob: &Blob, now: UnixMillis) {
         let mut expired = Vec::new();
         self.stripe.due(now, EXPIRY_BUDGET, &mut expired);

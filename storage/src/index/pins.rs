@@ -22,9 +22,9 @@ use crate::{
     },
 };
 
-/// A portion of reads ends with the value that reaches this many bytes …
+/// A portion of reads ends with the value that reaches this many bytes.
 const PORTION_BYTES: usize = 1 << 20;
-/// … or this many values.
+/// The maximum number of values in a portion.
 const PORTION_LEN: usize = 4 * THREADS;
 
 /// Pinned keys. No stripe may be locked while it is used or dropped.
@@ -53,7 +53,7 @@ impl<I: Deref<Target = Index>> PinSet<I> {
         PinSet { index, hashes: Vec::new(), cold: VecDeque::new(), addresses: HashSet::new(), bytes: 0 }
     }
 
-    /// Pins a key if `is_wanted` says so. That gets the length of its value, if it is cold.
+    /// Pins a key if `is_wanted` returns true. `is_wanted` gets the length of the value, if that is cold.
     pub(crate) fn add_if(&mut self, key: Key<'_>, is_wanted: impl FnOnce(Option<usize>) -> bool) {
         if self.index.tier.is_none() {
             return;
@@ -183,7 +183,7 @@ impl Index {
         self.pin_bases_within(records, PORTION_BYTES).map(|(pins, left)| (pins, len - left))
     }
 
-    /// Also returns the number of records that are left.
+    /// Pins the bases of records until `bytes_max` is reached. Also returns the number of records that are left.
     fn pin_bases_within<'r>(
         &self,
         mut records: impl Iterator<Item = &'r Record>,

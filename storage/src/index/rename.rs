@@ -42,7 +42,7 @@ fn resolve_move(named: &Blob, template: &[u8], list: &Blob, deadline: Option<Uni
 }
 
 impl Record {
-    /// The keys whose values it edits or takes.
+    /// The keys whose values this record edits or takes.
     pub(super) fn bases(&self) -> [Option<Key<'_>>; 2] {
         let What::Change(_, named, Change::Edit(..)) = &self.what else { return [None; 2] };
         let edit = edit_in(named);
@@ -50,14 +50,14 @@ impl Record {
         [old_key, (old_key.is_none() || edit.moves().is_some()).then(|| named.key())]
     }
 
-    /// Whether it needs [`Index::resolve_rename`] before it is applied.
+    /// Whether this record needs [`Index::resolve_rename`] before it is applied.
     pub(crate) fn is_rename(&self) -> bool {
         matches!(&self.what, What::Change(_, edit, Change::Edit(..)) if edit_in(edit).renames().is_some())
     }
 }
 
 impl Index {
-    /// Gives a rename the value of its old key. All earlier frames must be applied, and nothing of its own.
+    /// Gives a rename the value of its old key. All earlier frames must be applied, and no op of the rename's own frame.
     pub(crate) fn resolve_rename(&self, record: &mut Record) {
         let What::Change(hash, named, Change::Edit(_, deadline)) = &record.what else { return };
         let edit = edit_in(named);

@@ -123,7 +123,7 @@ impl TierBudget {
         self.protected.load(Ordering::Relaxed)
     }
 
-    /// Whether a write of this many unspillable bytes would exceed their limit even if all were evicted that may be.
+    /// Whether a write of this many unspillable bytes would exceed their limit even after every allowed eviction.
     pub(crate) fn is_hopeless(&self, extra: u64) -> bool {
         extra > 0 && self.protected() + extra > self.unspillable_max()
     }

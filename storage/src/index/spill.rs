@@ -20,9 +20,9 @@ use crate::{
 
 /// Slots that the sweep visits under one lock.
 const CHUNK: usize = 256;
-/// Compaction begins when the used pages are this many eighths of the live values …
+/// Compaction begins when the used pages are this many eighths of the live values.
 const USED_EIGHTHS: u64 = 14;
-/// … or on a low or full disk, this many.
+/// Replaces [`USED_EIGHTHS`] on a low or full disk.
 const USED_EIGHTHS_WHEN_FULL: u64 = 9;
 /// Extents that one step compacts. With only one, garbage would stay as it is while values spill.
 const COMPACTED_MAX: usize = 2;

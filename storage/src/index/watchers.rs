@@ -1,4 +1,4 @@
-//! Who wants to know that a key changes: clients that watch it for a transaction, and clients that wait for its elements.
+//! The listeners for changes of a key: clients that watch it for a transaction, and clients that wait for its elements.
 //!
 //! Every change marks all watchers of its key. It wakes only the oldest waiter, which wakes the next one when it leaves.
 //! A stream has such a queue for each consumer group. Its other readers take nothing away, so they wake together.
@@ -35,7 +35,7 @@ impl Signal {
         self.lock().0
     }
 
-    /// Lowers it, and returns whether it was raised. If not, `waker` is woken when it is.
+    /// Lowers the signal, and returns whether it was raised. If not, `waker` is woken when it is.
     pub(crate) fn take(&self, waker: &Waker) -> bool {
         std::mem::replace(&mut *self.lock(), (false, Some(waker.clone()))).0
     }
@@ -44,7 +44,7 @@ impl Signal {
 /// Which changes of a key raise a signal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Interest {
-    /// All of them.
+    /// Every change.
     Changes,
     /// Writes. The key is absent, so removing an expired entry changes nothing.
     Writes,
@@ -61,7 +61,7 @@ struct Watched {
     hash: u32,
     key: Blob,
     watchers: Signals,
-    /// Apart, so that a push does not visit every idle worker of its queue.
+    /// Kept apart from the watchers, so that a push does not visit every idle worker of its queue.
     waiters: Signals,
 }
 
@@ -90,7 +90,7 @@ impl Watched {
 
     fn changed(&self, blob: Option<&Blob>) {
         self.ready(blob).for_each(|(_, signal)| signal.raise());
-        // These have not said what they wait for in a stream.
+        // These waiters have not said what they wait for in a stream.
         if blob.is_none_or(|blob| matches!(blob.data_type(), None | Some(DataType::Stream))) {
             self.waiters
                 .iter()

@@ -17,7 +17,7 @@ pub(super) const KEYS: [Key<'static>; 3] = [
     Key { namespace: 0, bytes: b"key-2" },
 ];
 
-/// Runs one before each write to a file of a snapshot, while it has an engine.
+/// Runs a transaction before each write to a file of a snapshot, while it has an engine.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Meanwhile(Arc<Mutex<Option<(Engine, Random)>>>);
 
@@ -38,7 +38,7 @@ impl Around for Meanwhile {
         if path.extension().is_some_and(|ext| ext == "snap")
             && let Some((engine, random)) = &mut *self.0.lock().expect("a panic ends the run")
         {
-            // The cache may be full, or the disk may fail. Nobody waits for an answer.
+            // The cache may be full, or the disk may fail. The answer is not awaited.
             drop(begin(engine, &KEYS, &choices(random)));
         }
         inner.write_at(offset, bufs)

@@ -71,7 +71,7 @@ impl Plain {
         self.elements.insert(self.elements.partition_point(|other| other.order(&new).is_lt()), new);
     }
 
-    /// Returns whether it was there.
+    /// Removes an element. Returns whether it was there.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let rank = self.elements.iter().position(|owned| owned.name == name);
         rank.map(|rank| self.elements.remove(rank)).is_some()
@@ -94,7 +94,7 @@ impl Plain {
         true
     }
 
-    /// Without the fields that have expired at `now`.
+    /// Drops the fields that have expired at `now`.
     pub(crate) fn alive(mut self, now: UnixMillis) -> Plain {
         self.elements.retain(|owned| owned.deadline.is_none_or(|at| at > now));
         self

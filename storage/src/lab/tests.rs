@@ -10,7 +10,7 @@ use crate::{
     settings::Fsync,
 };
 
-/// Without those that try thousands of images at one point.
+/// The scenarios with collections, except those that try thousands of images at one point.
 fn scenarios() -> impl Iterator<Item = Scenario> {
     let modes = [Fsync::Always, Fsync::Interval, Fsync::Never].into_iter().cycle();
     let all = modes.zip((1..).step_by(2)).map(|(fsync, seed)| Scenario::new(fsync, Size::Small, seed));

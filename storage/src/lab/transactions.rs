@@ -117,7 +117,7 @@ impl Both<'_, '_> {
         all[self.below(N)]
     }
 
-    /// A moment from now on.
+    /// A time between now and a minute from now.
     fn soon(&mut self) -> UnixMillis {
         UnixMillis(self.tx.moment().engine_now().0 + self.one_of([0, 20, 900, 5000, 60_000, 60_000]))
     }

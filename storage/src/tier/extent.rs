@@ -12,7 +12,7 @@ use std::{
 
 use super::lock;
 
-/// One search for the emptiest extents returns one part in this many of all.
+/// One search for the emptiest extents returns the number of extents divided by this.
 const VICTIMS_PART: usize = 32;
 
 /// The pages of the file.
@@ -31,7 +31,7 @@ struct Pages {
     free: BTreeSet<u32>,
     /// Unused pages whose blocks were returned to the file system.
     holes: BTreeSet<u32>,
-    /// By their first page.
+    /// The extents, by their first page.
     extents: BTreeMap<u32, Weak<Extent>>,
     /// The next extents to be compacted, the emptiest last.
     victims: Vec<Weak<Extent>>,

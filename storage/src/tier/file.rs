@@ -33,7 +33,7 @@ use crate::{
 const HUNG_AFTER: Duration = Duration::from_secs(3);
 /// The file grows by an eighth, but by at most this many bytes. It keeps two such steps of free pages.
 const STEP_MAX: u64 = 64 << 20;
-/// Even on a low disk it keeps this many free pages, which are enough for two batches.
+/// Even on a low disk the file keeps this many free pages, which are enough for two batches.
 const FREE_PAGES_MIN: u64 = 32;
 /// The longest write and the longest read. Many threads read, and each keeps its buffer.
 const WRITE_LEN_MAX: usize = 1 << 20;
@@ -48,11 +48,11 @@ pub(crate) struct ValueFile {
     halt: Halt,
     pub space: Arc<Space>,
     pub written_bytes: AtomicU64,
-    /// Free bytes of its disk that it must leave to the next snapshot.
+    /// The free bytes that the file must leave on its disk for the next snapshot.
     pub reserved_bytes: AtomicU64,
     /// The log on the same disk is running out of space, so the file takes no more than its values need.
     pub is_disk_low: AtomicBool,
-    /// Held while it gains or loses blocks.
+    /// Held while the file gains or loses blocks.
     resizing: sync::Mutex<()>,
     /// When each running call began, the oldest first.
     running: Mutex<Vec<Duration>>,
@@ -204,7 +204,7 @@ impl ValueFile {
         self.timed(|| self.vfs.free_space(&self.path)).unwrap_or(u64::MAX)
     }
 
-    /// The bytes that it allocates ahead of need.
+    /// The bytes that the file allocates ahead of need.
     fn step(&self) -> u64 {
         if self.is_disk_low.load(Ordering::Relaxed) { 0 } else { (self.space.file_bytes() / 8).min(STEP_MAX) }
     }
@@ -213,7 +213,7 @@ impl ValueFile {
     fn grow(&self, len: u64, is_urgent: bool) -> io::Result<()> {
         let reserved = if is_urgent { 0 } else { self.reserved_bytes.load(Ordering::Relaxed) };
         let room = self.free_space().saturating_sub(reserved);
-        // A failed allocation can keep what it has got, so none goes near the end of the room.
+        // A failed allocation may keep the blocks that it got, so allocations stay well below the available room.
         if room / 2 < len {
             return Err(io::ErrorKind::StorageFull.into());
         }

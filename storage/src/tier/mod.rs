@@ -50,9 +50,9 @@ pub(crate) struct Tier {
 #[derive(Debug)]
 pub(crate) struct Limits {
     pub own: u64,
-    /// The one that the next startup will have.
+    /// The limit of the next startup.
     pub startup: u64,
-    /// The lowest of the other members.
+    /// The lowest limit of the other members.
     pub peers: u64,
 }
 
@@ -108,7 +108,7 @@ impl Tier {
         self.file.hang().or_else(|| self.pressure.failure())
     }
 
-    /// Ends the waits for it, and deletes its file unless that would hang.
+    /// Wakes the threads that wait for the tier, and deletes its file unless that would hang.
     pub(crate) fn close(&self) {
         self.readers.stop();
         self.pressure.wake_spiller();

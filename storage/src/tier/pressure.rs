@@ -12,7 +12,7 @@ use std::{
 use super::lock;
 use crate::error::Error;
 
-/// The distances between the [`Mark`]s are multiples of one part in this many of the limit.
+/// The distances between the [`Mark`]s are multiples of the limit divided by this.
 const UNIT_PART: u64 = 32;
 /// Unless a spill succeeds or fails, nothing wakes the writers that have given up. So their list is emptied at this length.
 const WRITERS_MAX: usize = 1 << 16;

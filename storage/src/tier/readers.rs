@@ -1,4 +1,4 @@
-//! The threads that read values. Nobody joins them, so a disk that hangs does not keep the engine from closing.
+//! The threads that read values. They are never joined, so a disk that hangs does not keep the engine from closing.
 
 use std::{
     collections::VecDeque,
@@ -150,7 +150,7 @@ impl Pool {
         }
     }
 
-    /// Blocks until there is a read to do; `None` once it has stopped and all are done.
+    /// Blocks until there is a read to do; `None` once the readers are stopped and all reads are done.
     fn next(&self) -> Option<(Arc<Batch>, usize)> {
         let mut queue = lock(&self.queue);
         loop {

@@ -41,7 +41,7 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Adds the next group. `agreement`: that of a leader.
+    /// Adds the next group. A leader passes its `agreement`, to which the group is proposed.
     pub(crate) fn push(&mut self, group: Group, agreement: Option<&dyn Agree>) {
         let proposed = agreement.filter(|_| group.frames > 0).map(|agreement| {
             self.proposed = group.last;

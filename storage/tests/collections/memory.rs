@@ -20,7 +20,7 @@ fn open_in(lab: &Lab, settings: Settings, scope: Scope) -> Engine {
     engine
 }
 
-/// By the first words of its name.
+/// Whether the scope may evict a key, judged by the prefix of its name.
 fn may_evict(scope: Scope, key: &str) -> bool {
     scope == Scope::All || key.starts_with("timed") || scope == Scope::Standard && key.starts_with("string")
 }
@@ -183,7 +183,7 @@ fn every_policy_evicts_only_what_the_scope_allows_also_after_both_have_changed()
 }
 
 #[test]
-fn the_coldest_key_of_a_full_cache_is_edited_whole_or_evicted_before() {
+fn an_edit_of_the_coldest_list_in_a_full_cache_keeps_all_old_elements_or_none() {
     let lab = Lab::new(Settings { eviction: Eviction::Lru, stripes: Some(1), ..limited(LIMIT) });
     let engine = open_in(&lab, lab.settings.clone(), Scope::All);
     push(&engine, "coldest", b"old", 200);

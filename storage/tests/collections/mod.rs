@@ -29,7 +29,7 @@ use crate::lab::{Lab, small};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// With room for frames of large collections.
+/// Settings with room for frames of large collections.
 fn settings() -> Settings {
     Settings { segment_bytes: 1 << 20, staging_bytes: 1 << 20, ..small(Fsync::Always) }
 }

@@ -162,7 +162,7 @@ fn read(engine: &Engine, key: &str) -> Result<Vec<u8>, ErrorKind> {
 }
 
 #[test]
-fn eight_times_the_memory_survives_a_kill_a_snapshot_and_the_loss_of_the_tier() {
+fn data_of_eight_times_the_resident_limit_survives_a_kill_a_snapshot_and_the_loss_of_the_tier() {
     let node = Tiered::new();
     let engine = node.open();
     fill(&engine);
@@ -351,7 +351,7 @@ fn a_tier_that_hangs_fails_only_cold_reads_and_lets_the_engine_close() {
 }
 
 #[test]
-fn no_resident_limit_evicts_and_one_that_is_too_low_is_refused_with_the_size_needed() {
+fn lowering_the_resident_limit_evicts_nothing_and_too_low_a_limit_is_refused_with_the_size_needed() {
     let mut node = Tiered::new();
     node.tier.max_resident = 4 * RESIDENT;
     let engine = node.open();

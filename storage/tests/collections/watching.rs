@@ -81,7 +81,7 @@ fn waiters_are_woken_one_by_one_in_their_order_and_keep_their_places() {
     for _ in 0..2 {
         push(&engine, "jobs", b"1", 1);
         assert_eq!([&first, &second, &third].map(is_woken), [true, false, false]);
-        // A plain pop overtakes it.
+        // A plain pop overtakes the woken waiter.
         pop(&engine, "jobs");
     }
     push(&engine, "jobs", b"1", 2);
@@ -119,7 +119,7 @@ fn a_key_is_awaited_while_it_has_elements_of_the_type_that_a_waiter_wants() {
 }
 
 #[test]
-fn an_entry_wakes_the_readers_before_it_and_one_consumer_of_each_group() {
+fn a_new_entry_wakes_readers_that_wait_at_lower_ids_and_one_consumer_of_each_group() {
     let engine = upgraded(&Lab::new(settings()));
     let (id, mut packed) = (|millis| StreamId { millis, seq: 0 }, Vec::new());
     let insert = |record| {

@@ -49,7 +49,7 @@ fn early(fixture: &str) -> Lab {
     lab_on(after_power_cut(&disk))
 }
 
-/// Only what is durable.
+/// The disk with only its durable content.
 fn after_power_cut(disk: &SimDisk) -> SimDisk {
     disk.image(disk.op_count(), &Choice::None)
 }

@@ -29,7 +29,7 @@ fn refused(lab: &Lab, kind: ErrorKind, words: &str, attempt: impl FnOnce() -> Op
     error
 }
 
-/// Stopped right behind the commit point.
+/// A directory whose migration stopped right after the commit point.
 fn half_migrated() -> Lab {
     let lab = early("clean");
     lab.disk.arm(Fault::next(Call::Rename, Effect::Fail(Errno::IO)));
@@ -102,7 +102,7 @@ fn tools_name_the_format_and_change_nothing() {
 }
 
 #[test]
-fn single_files_are_named_and_checked() {
+fn inspect_identifies_and_verifies_single_files_of_an_early_directory() {
     let vfs: Arc<dyn Vfs> = Arc::new(early("data-dir").disk);
     for (file, what) in [
         ("MANIFEST-0", "MANIFEST of early version 1"),

@@ -11,7 +11,7 @@ use shuttle::{future::block_on, thread};
 
 use super::explore_pct;
 
-/// Has only the frame that begins the term.
+/// A quorum that accepts only the frame that begins the term.
 #[derive(Debug, Default)]
 struct Quorum(OnceLock<Lsn>);
 

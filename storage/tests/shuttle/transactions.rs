@@ -56,7 +56,7 @@ fn any_key() -> Key<'static> {
     KEYS[thread_rng().gen_range(0..KEYS.len())].into()
 }
 
-/// In the namespace that batches and flushes use.
+/// A random key in the namespace that batches and flushes use.
 fn any_string() -> Key<'static> {
     Key { namespace: 1, ..any_key() }
 }

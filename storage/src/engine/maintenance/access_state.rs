@@ -1,4 +1,4 @@
-//! What reads have taught the eviction policy. The log has no reads, so a restart and a replica lack that.
+//! Exports and restores the eviction order that reads have built. Reads are not logged, so a restart and a replica lack it.
 
 use crate::{
     engine::core::Engine,

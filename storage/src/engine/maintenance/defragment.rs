@@ -11,7 +11,7 @@ use crate::{
     index::{Index, blob::Blob, slab::Slot},
 };
 
-/// The copies of one pass take one part in this many of the data.
+/// The number of passes. Each pass copies an equal share of the data.
 const PASSES: usize = 16;
 /// The addresses of a pass are ranges of this length.
 const RANGE_LEN: usize = 1 << 20;

@@ -168,7 +168,7 @@ impl Core {
     /// The capacity of the disk of the data directory, if the snapshot and the log take `stored` bytes.
     fn capacity(&self, stored: u64, free: u64) -> u64 {
         let data = self.data_bytes();
-        // A snapshot would leave this much of them.
+        // The part of the stored bytes that would remain after a snapshot.
         let compacted = self.restart().bytes().min(data) + self.segments_bytes();
         let reserved = self.next_snapshot_bytes() + self.disk.member_margin.load(Relaxed);
         let spare = stored as f64 + free as f64 - (compacted + reserved) as f64;
@@ -199,7 +199,7 @@ impl Core {
         (SPARES as u64 + 1) * self.wal.segment_bytes()
     }
 
-    /// The bytes that memory takes before values must spill. Negative if it holds too many.
+    /// The bytes that still fit into memory before values must spill. Negative above the limit.
     fn resident_room(&self) -> f64 {
         self.index
             .tier()
@@ -228,7 +228,7 @@ impl Core {
     }
 }
 
-/// The bytes of its file that compaction can free. Negative if the file has less garbage than it may keep.
+/// The bytes of the tier's file that compaction can free. Negative if the file has less garbage than it may keep.
 fn unused_by(tier: &Tier) -> f64 {
     tier.file.space.file_bytes() as f64 - TIER_COST * tier.file.space.used_and_live().1 as f64
 }

@@ -25,7 +25,7 @@ use crate::{
     wal::staging::Space,
 };
 
-/// The pause after a failed repair doubles from the first to the second. Each attempt may write a whole snapshot.
+/// The first and the longest pause after a failed repair; the pause doubles. Each attempt may write a whole snapshot.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 /// Pause while a repair waits for another snapshot, or for a spare segment.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
@@ -34,14 +34,14 @@ const ATTEMPTS_BEFORE_CLOSE: usize = 5;
 /// Pauses for a spare segment before a stop. A slow disk needs seconds for one.
 const PAUSES_BEFORE_CLOSE: usize = 300;
 
-/// Who needs a file.
+/// What still needs a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Use {
     /// The file was replaced or deleted.
     None,
-    /// Only replicas and other readers of the log.
+    /// Only replicas and other readers of the log need the file.
     Readers,
-    /// The next start.
+    /// The next startup needs the file.
     Start,
 }
 

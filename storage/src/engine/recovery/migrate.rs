@@ -44,7 +44,7 @@ pub(crate) struct Migrated {
 }
 
 impl Migrated {
-    /// Adds it to the report of the recovery that followed.
+    /// Adds the warnings and the torn tail to the report of the recovery that followed.
     pub(crate) fn add_to(mut self, report: &mut RecoveryReport) {
         report.warnings.append(&mut self.warnings);
         if let Some(torn) = self.torn {

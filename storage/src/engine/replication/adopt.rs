@@ -81,7 +81,7 @@ impl Core {
         let following = self.lock_following();
         self.check_continues(meta)?;
         if self.wal.active_segment() > meta.begin {
-            // Recovery would take that empty segment for the end of the new log.
+            // Recovery would take the empty active segment for the end of the new log.
             let what =
                 "a repair or a promotion has given up these frames: start this node with an empty directory";
             return Err(Error::new(ErrorKind::Conflict, format!("{what}, snapshot={}", meta.begin)));

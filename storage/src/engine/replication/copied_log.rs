@@ -166,7 +166,7 @@ pub(crate) fn finish_moving(vfs: &dyn Vfs, data_dir: &Path, store: &mut Manifest
     let Some(begin) = manifest.snapshot.as_ref().filter(is_new).map(|meta| meta.begin) else { return Ok(()) };
     let dir = snapshot::path(data_dir, begin);
     match segments_in(vfs, &dir) {
-        // Loading the snapshot reports that.
+        // Loading the snapshot reports the missing directory.
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(e) => return Err(Error::io(format!("cannot read dir={}", dir.display()), e)),
         Ok(segments) if segments.is_empty() => {}

@@ -19,12 +19,12 @@ impl Transaction<'_> {
         }
     }
 
-    /// Whether it is [doomed](Self::is_doomed) only by cold values. Work that continues finds more of them, which load in parallel.
+    /// Whether only cold values [doom](Self::is_doomed) the transaction. Work that continues finds more, which load in parallel.
     pub fn only_lacks_values(&self) -> bool {
         self.cold.is_some() && !self.has_failed()
     }
 
-    /// The cold entries that its work has needed, for a caller that must not block. If there are any, the work must return an error.
+    /// The cold entries that the work needed, for a caller that must not block. If there are any, the work must return an error.
     /// The caller then [pins](crate::Pins) their keys, and repeats the transaction.
     #[inline]
     pub fn take_cold(&mut self) -> Option<Vec<Entry>> {

@@ -45,7 +45,7 @@ use crate::{
     wal::staging::{Body, Permit, Urgency},
 };
 
-/// A transaction that also removes something may exceed the memory limit by one part in this many, because its growth is
+/// A transaction that also removes something may exceed the memory limit by `limit / SLACK_PART`, because its growth is
 /// only estimated. The reserve of consumers reaches further.
 const SLACK_PART: u64 = 64;
 
@@ -73,7 +73,7 @@ struct Plan {
     /// The ops, one behind the other, and their number.
     payload: Scratch,
     ops: u64,
-    /// The state of each, and its change in memory.
+    /// For each op: the index of its key's state, and the change in memory.
     changes: SmallVec<[(usize, Change); 1]>,
     kind: Option<Kind>,
     /// Growth of the cache.
@@ -222,7 +222,7 @@ impl Core {
         self.wal.admit(frame_len_max(bytes as u64), extra, urgency).map(drop)
     }
 
-    /// Room in the log, for a caller that holds locks.
+    /// Reserves room in the log, for a caller that holds locks.
     fn admit_locked(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<Permit<'_>, Retry> {
         self.check_peers(urgency)?;
         self.wal.try_admit(frame_len_max(bytes as u64), extra, urgency).map_err(|error| match error.kind() {
@@ -233,7 +233,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    /// Returns what an answer must wait for, besides the reads.
+    /// Commits the transaction. Returns what an answer must wait for, besides the reads.
     pub(super) fn commit(mut self) -> Result<AckBarrier, Retry> {
         if let Some(refusal) = self.quota.refusal.take() {
             return Err(refusal.into());
@@ -299,7 +299,7 @@ impl Transaction<'_> {
         Ok(AckBarrier::new(lsn, level))
     }
 
-    /// Whether it may use the reserves of memory and disk.
+    /// Whether the transaction may use the reserves of memory and disk.
     fn is_consumer(&self, plan: &Plan) -> bool {
         let is_record = |(place, _): &(usize, Change)| {
             let key = self.overlay.states[*place].key(&self.overlay.names);

@@ -18,7 +18,7 @@ pub(super) struct Locks<'e> {
     core: &'e Core,
     /// In ascending order.
     held: SmallVec<[(usize, MutexGuard<'e, Stripe>); 2]>,
-    /// Stripes that it needs and could not lock. Then the work must run again.
+    /// Stripes that the transaction needs and could not lock. Then the work must run again.
     missed: Vec<usize>,
     /// This attempt began with some stripes, so the next attempt takes all.
     is_retry: bool,
@@ -89,7 +89,7 @@ impl<'e> Locks<'e> {
         }
     }
 
-    /// A stripe that it holds.
+    /// A stripe that the transaction holds.
     pub(super) fn stripe(&mut self, number: usize) -> &mut Stripe {
         let at = self.held.binary_search_by_key(&number, |(number, _)| *number).expect("locked before");
         &mut self.held[at].1

@@ -86,13 +86,13 @@ pub struct Transaction<'e> {
     flushes: Vec<Option<u16>>,
     now: OnceCell<UnixMillis>,
     moment: OnceCell<Moment>,
-    /// What its reads depend on.
+    /// What the transaction's reads depend on.
     barrier: AckBarrier,
     is_elsewhere: bool,
     only_moves: bool,
     consumes: bool,
     imports: bool,
-    /// Set once its work has needed a cold value: those that the work has not taken.
+    /// The cold entries that the work has needed and not yet taken. `None` until it needs one.
     cold: Option<Vec<Entry>>,
     quota: Quota,
 }
@@ -187,7 +187,7 @@ impl Core {
             let done = match catch_panic(|| work(&mut tx)) {
                 Ok(done) => done,
                 Err(panic) => {
-                    // Before the unwinding, which would poison the stripes.
+                    // Releases the locks before unwinding, which would poison the stripes.
                     drop(tx);
                     resume_unwind(panic)
                 }
@@ -285,8 +285,8 @@ impl<'e> Transaction<'e> {
         *self.moment.get_or_init(|| self.core.timeline.moment().at(self.now()))
     }
 
-    /// Declares, before it uses a key, that it repeats the writes of another server, which alone decides what has expired. It then sees
-    /// expired keys and fields, and stores deadlines as they are. Locks all keys.
+    /// Declares, before any key is used, that the transaction repeats the writes of another server, which alone decides what has
+    /// expired. The transaction then sees expired keys and fields, and stores deadlines as they are. Locks all keys.
     pub fn import(&mut self) {
         self.imports = true;
         self.locks.take_all();
@@ -297,7 +297,7 @@ impl<'e> Transaction<'e> {
         self.imports
     }
 
-    /// The latest deadline that has passed for it.
+    /// The latest deadline that counts as passed in this transaction.
     #[inline]
     pub fn expired_until(&self) -> UnixMillis {
         if self.imports { UnixMillis(0) } else { self.now() }
@@ -311,13 +311,13 @@ impl<'e> Transaction<'e> {
         }
     }
 
-    /// Whether it holds no lock, so that the engine may be called.
+    /// Whether the transaction holds no lock, so that the engine may be called.
     pub fn is_unused(&self) -> bool {
         self.locks.is_unused()
     }
 
-    /// Whether it will write nothing, whatever its work still does: it has broken a limit, or it runs again. Its reads may be wrong
-    /// from then on, so long work should end.
+    /// Whether the transaction will write nothing, whatever its work still does: it has broken a limit, or must run again. Its
+    /// reads may be wrong from then on, so long work should end.
     pub fn is_doomed(&self) -> bool {
         self.cold.is_some() || self.has_failed()
     }
@@ -326,22 +326,22 @@ impl<'e> Transaction<'e> {
         self.locks.has_missed() || self.is_elsewhere || self.quota.refusal.is_some()
     }
 
-    /// Declares that it writes only what it removes elsewhere. It is then admitted as a delete is, in a full cache and on a full disk.
+    /// Declares that the transaction writes only what it removes elsewhere. A full cache or disk then admits it like a delete.
     pub fn only_moves(&mut self) {
         self.only_moves = true;
     }
 
-    /// Declares that it takes work from a queue. It may then use the reserves of a full cache and of a full disk.
+    /// Declares that the transaction takes work from a queue. It may then use the reserves of a full cache and of a full disk.
     pub fn consumes(&mut self) {
         self.consumes = true;
     }
 
-    /// The memory that it should take at most, if it is a consumer and has the choice.
+    /// The memory that the transaction should take at most, if it is a consumer and has the choice.
     pub fn consumer_share(&self) -> u64 {
         self.core.index.budget().consumer_share()
     }
 
-    /// About the bytes that it may still write.
+    /// About how many bytes the transaction may still write.
     pub fn room(&self) -> usize {
         self.quota.bytes_max.saturating_sub(self.quota.bytes)
     }

@@ -51,7 +51,7 @@ pub(super) struct KeyState {
     pub hash: u64,
     pub stripe: usize,
     namespace: u16,
-    /// In the names of the overlay.
+    /// The position of the key's name in the `names` of the overlay.
     name: Range<usize>,
     pub before: Option<Before>,
     /// The key's position in the index; `None`: it must be looked up again.
@@ -69,7 +69,7 @@ pub(super) struct KeyState {
     pub patched_len: usize,
     /// After a rename, or a move of elements: the state whose entry its op begins with.
     pub source: Option<usize>,
-    /// What its whole value has taken of the quota, which another value takes over.
+    /// The quota that the key's whole value has taken. A replacing value takes it over.
     pub quota_bytes: usize,
 }
 
@@ -96,7 +96,7 @@ impl KeyState {
         }
     }
 
-    /// Begins with the result of a lookup.
+    /// Initialises the state from the result of a lookup.
     pub(super) fn take(&mut self, current: Current, stripe: &Stripe) {
         self.lookup = Some(current.lookup());
         match current {

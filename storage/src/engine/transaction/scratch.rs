@@ -7,9 +7,9 @@ use std::{
 
 /// A new buffer has room for this many bytes, which most edits need at most.
 const FIRST_LEN: usize = 128;
-/// A thread keeps this many buffers …
+/// The maximum number of buffers that a thread keeps.
 const KEPT_MAX: usize = 8;
-/// … of at most this capacity.
+/// The maximum capacity of a buffer that is kept.
 const KEPT_LEN_MAX: usize = 4096;
 
 thread_local!(static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) });
@@ -19,7 +19,7 @@ thread_local!(static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new
 pub(super) struct Scratch(Vec<u8>);
 
 impl Scratch {
-    /// Call it before the first write.
+    /// Returns the buffer, and gives it memory on first use. Call it before the first write.
     #[inline]
     pub(super) fn ready(&mut self) -> &mut Vec<u8> {
         if self.0.capacity() == 0 {

@@ -36,7 +36,7 @@ impl Registration {
         run(&mut stripe, hash, current)
     }
 
-    /// Returns what the state of the key depends on.
+    /// Registers a key. Returns what the state of the key depends on.
     fn add(&mut self, key: Key<'_>, interest: impl FnOnce(bool) -> Interest) -> AckBarrier {
         let name = (key.namespace, key.bytes.to_vec());
         if self.keys.contains_key(&name) || self.core.check_key(key).is_err() {
@@ -57,7 +57,7 @@ impl Drop for Registration {
             let key = Key { namespace: *namespace, bytes };
             self.locked(key, |stripe, hash, current| {
                 stripe.watchers.remove(hash, key, &self.signal);
-                // This one may have been woken for elements that are still there.
+                // This waiter may have been woken for elements that are still there.
                 stripe.watchers.wake_next(hash, key, current.live().map(|live| &live.blob));
             });
         }

@@ -70,7 +70,7 @@ impl Blob {
         u64::from_le_bytes(array(self.stub_fields(), 5))
     }
 
-    /// Whether it is a stub, which has no [`value`](Self::value).
+    /// Whether this blob is a stub, which has no [`value`](Self::value).
     #[inline]
     pub(crate) fn is_cold(&self) -> bool {
         matches!(self.0.form(), Form::Tagged(STUB..))

@@ -42,7 +42,7 @@ impl Stripe {
         ]
     }
 
-    /// Both ends of the entry: a chunk need not begin a line.
+    /// The lines at both ends of the entry, because a chunk need not be aligned to a cache line.
     #[inline]
     pub(crate) fn entry_lines(&self, hash: u64) -> Option<[usize; 2]> {
         let entry = (&raw const self.slab[self.candidate(hash)?]).addr();

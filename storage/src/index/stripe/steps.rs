@@ -181,7 +181,7 @@ impl Stripe {
         }
     }
 
-    /// Notes that the frame `lsn` does not fit its entry. Nobody may read the stripe until the caller has reported that.
+    /// Notes that the frame `lsn` does not fit its entry. The stripe must not be read until the caller has reported that.
     pub(in crate::index) fn note_mismatch(&mut self, lsn: Lsn) {
         self.mismatch.get_or_insert(lsn);
         self.is_loading = true;
@@ -262,7 +262,7 @@ impl Stripe {
         entry.lsn = lsn;
     }
 
-    /// Returns the charge.
+    /// Adds an entry to the sums of the stripe. Returns its charge.
     #[inline]
     fn charge_new(&mut self, slot: Slot) -> u64 {
         if let Some(deadline) = self.slab[slot].blob().field_deadline() {
@@ -283,7 +283,7 @@ impl Stripe {
         part.bytes
     }
 
-    /// Returns the charge.
+    /// Removes an entry from the sums of the stripe. Returns its charge.
     #[inline]
     pub(super) fn uncharge(&mut self, slot: Slot) -> u64 {
         if !self.field_timers.is_empty()

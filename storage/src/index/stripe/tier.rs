@@ -45,7 +45,7 @@ impl Stripe {
         self.find_by_hash(kept(hash), |slot| self.slab[slot].blob().address() == value.address())
     }
 
-    /// A stub may have been copied, by a change of its deadline or by defragmentation.
+    /// Finds a stub by its location, because a change of its deadline or defragmentation may have copied it.
     fn slot_of_stub(&self, hash: u64, stub: &Blob) -> Option<Slot> {
         self.find_by_hash(kept(hash), |slot| self.slab[slot].blob().location() == stub.location())
     }

@@ -84,7 +84,7 @@ mod tests {
 
     /// Pages behind the end of a file cannot be read: touching them would end the process.
     #[test]
-    fn a_file_that_was_cut_behind_a_mapping_is_an_error_and_not_the_end() {
+    fn mapping_past_the_end_of_a_file_returns_an_error_instead_of_crashing() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(4096).unwrap();
         assert!(map_populated(&file, 64 << 10).is_err());

@@ -164,7 +164,7 @@ impl<'a> Writer<'a> {
                 Some(CleanStop { segment: last.first_lsn, end: last.end, last_lsn, last_crc })
             }
             Some(last) => {
-                // The log may continue in it.
+                // The log may continue in the last segment.
                 last.end = 0;
                 None
             }

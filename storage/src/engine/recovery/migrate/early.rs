@@ -37,7 +37,7 @@ pub(super) struct Early<'a> {
 }
 
 impl<'a> Early<'a> {
-    /// Changes nothing.
+    /// Reads and verifies the directory without changing it.
     ///
     /// # Errors
     /// `Corrupt`, with advice; `Unsupported`; `Io`.

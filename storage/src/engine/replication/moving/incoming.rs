@@ -38,9 +38,9 @@ use crate::{
     wal::staging::{Body, Urgency},
 };
 
-/// A frame takes no further op once it has this many bytes …
+/// A frame takes no further op once it has this many bytes.
 const FRAME_LEN: usize = 256 << 10;
-/// … or this many ops.
+/// The maximum number of ops in a frame.
 const FRAME_OPS: usize = 1000;
 
 impl Engine {

@@ -230,7 +230,7 @@ impl Changes<'_> {
         let (key, lsn) = (op.key(), self.lsn);
         let sent = self.sent.get_mut(key).copied();
         if sent.is_some_and(|sent| sent.version >= lsn) {
-            // The entry that was sent has it.
+            // The entry that was sent already includes this change.
             return Ok(());
         }
         let mut empty_edit = Vec::new();
