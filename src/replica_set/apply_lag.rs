@@ -14,9 +14,9 @@ use tokio::{sync::watch, time::sleep};
 use super::timing::REPORT_EARLY_AFTER;
 use crate::sync::Mutex;
 
-/// Producers wait from this many bytes on.
+/// Producers wait once the lag reaches this many bytes.
 const LAG_BYTES_MAX: u64 = 8 << 20;
-/// From this many bytes on, reports are requested early, so that producers rarely wait for one.
+/// At this lag, reports are requested early, so that producers rarely wait for one.
 const LAG_BYTES_HIGH: u64 = LAG_BYTES_MAX / 4;
 
 /// The groups that this member has committed as the primary, and that its followers are not known to have applied.

@@ -157,7 +157,7 @@ impl Driver {
         if let Err(error) = node.live().apply_set_settings() {
             tracing::warn!("this member does not use the settings of its set: {error}");
         }
-        // Before clients are served.
+        // Publishes the first view before clients are served.
         Publisher::new(handlers.clone(), hello.clone()).publish();
         let consensus = &handlers.consensus;
         consensus.time_syncs(node.traffic().ledger_sync_times.clone());
@@ -183,7 +183,7 @@ impl Driver {
         Ok(Driver { handlers, conductor, executor })
     }
 
-    /// For tests that look inside.
+    /// Exposes the member's internal state to tests.
     #[cfg(test)]
     pub(super) fn inner(&self) -> &PeerHandlers {
         &self.handlers
@@ -260,7 +260,7 @@ fn open_ledger(node: &Node) -> Result<(Ledger, Found)> {
     }
     let opened = Ledger::open(vfs.clone(), data_dir).map_err(Error::from_engine)?;
     if !membership.has_ledger {
-        // On disk before this member votes or confirms a write.
+        // This flag must be durable before the member votes or confirms a write.
         Decision { membership: Some(Membership { has_ledger: true, ..membership }), ..decision }
             .save(&*vfs, data_dir)?;
     }

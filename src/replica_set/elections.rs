@@ -50,7 +50,7 @@ pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
     }
 }
 
-/// Hands over whenever this member leads and the others would do better. A task of its own, because the others may hang on the disk.
+/// Hands over when this member leads and others would do better. A separate task, because other tasks may hang on the disk.
 pub(super) async fn give_way(handlers: Arc<PeerHandlers>) {
     let (roles, mut gave_way) = (handlers.consensus.roles(), None::<(u64, Instant)>);
     loop {
@@ -137,7 +137,7 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
         () = is_over(handlers, &role, roles) => {}
         () = renew_lease(handlers, term) => {}
     }
-    // At once: it must not answer reads any more, and its index may hold lost writes.
+    // Resigns at once: this member must not answer reads any more, and its index may hold lost writes.
     resign(handlers).await;
     if roles.now() == role && is_alone(handlers) {
         tracing::warn!(
@@ -149,8 +149,8 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
     }
 }
 
-/// Passes the lease of openraft on to the node. Returns if a hand-over has ended the run and no other member took over: then this
-/// one has to begin again.
+/// Passes the lease of openraft on to the node. Returns if a hand-over has ended the run and no other member took over: this
+/// member must then begin to lead again.
 async fn renew_lease(handlers: &PeerHandlers, term: u64) {
     let (node, mut renewed, mut led_at) = (&handlers.node, None, Instant::now());
     let (mut suspends, mut roles) = (Suspends::new(node.storage().monotonic()), handlers.consensus.roles());

@@ -41,7 +41,7 @@ pub(super) fn unable(why: impl ToString) -> Error {
     Error::new(Code::Behind, why.to_string())
 }
 
-/// This member, as others see it.
+/// The state with which this member answers other members and operators.
 pub(crate) struct PeerHandlers {
     pub(super) node: Arc<Node>,
     pub(super) consensus: Consensus,
@@ -51,19 +51,19 @@ pub(crate) struct PeerHandlers {
     pub(super) sentinel: Option<u16>,
     /// The values of `--redeliver`.
     pub(super) redeliver: Vec<String>,
-    /// Has the view published at once.
+    /// Wakes the task that publishes the view.
     pub(super) news: Notify,
-    /// Held while the format is upgraded, and while a node joins that may not read the latest one.
+    /// Held while the format is upgraded, and while a node joins that may not read the latest format.
     pub(super) gate: tokio::sync::Mutex<()>,
     pub(super) last_lags: LastLags,
     pub(super) newcomers: Newcomers,
-    /// The attempt of a recovery for which this member has stopped. Locked while one changes the directory.
+    /// The recovery attempt for which this member has stopped. Locked while a recovery changes the directory.
     pub(super) recovery: tokio::sync::Mutex<Option<u64>>,
     standing: Mutex<Standing>,
 }
 
 impl PeerHandlers {
-    /// `run` names this process.
+    /// Creates the handlers. `run` identifies this process.
     pub(super) fn new(
         node: Arc<Node>,
         consensus: Consensus,

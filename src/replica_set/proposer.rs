@@ -122,8 +122,8 @@ impl Proposer {
         }
     }
 
-    /// How often further groups are proposed while one is in flight. `None`: none is, or commits are so fast that fewer
-    /// groups gain more.
+    /// How often further groups are proposed while one is in flight. `None` if no group is in flight, or commits are so fast
+    /// that fewer, larger groups are better.
     pub(super) fn ahead_every(&self) -> Option<Duration> {
         let state = self.lock();
         let is_slow = !state.pending.is_empty() && state.last_took >= SLOW_COMMIT;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::node::replication::read_index::CATCH_UP_MAX;
 
-/// Asks whenever reads wait.
+/// Asks the primary for its commit position whenever reads wait.
 pub(super) async fn serve(handlers: Arc<PeerHandlers>) {
     handlers.node.replication().read_index.serve(|| ask(&handlers)).await;
 }

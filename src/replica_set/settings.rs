@@ -23,9 +23,9 @@ use crate::node::{
 /// The answer of the primary to a change.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Outcome {
-    /// With the LSN of the configuration, and why the data still exceeds the new limit.
+    /// The change is stored. Holds the LSN of the configuration, and why the data still exceeds the new limit, if it does.
     Stored(u64, Option<String>),
-    /// A member runs a release that could not read it.
+    /// A member runs a release that could not read stored settings.
     NotYet,
 }
 
@@ -34,7 +34,7 @@ pub(super) enum Outcome {
 pub(super) struct Requested {
     #[serde(flatten)]
     change: Values,
-    /// Releases up to 0.2.0 omit and ignore it.
+    /// Who requested the change. Releases up to 0.2.0 omit and ignore this field.
     by: Option<Caller>,
 }
 
@@ -144,7 +144,7 @@ fn common<T: Ord>(mut flags: Vec<T>, is_alike: impl Fn(&T, &T) -> bool) -> Optio
     Some(flags.swap_remove(at))
 }
 
-/// What applies while nothing is stored. One member does not decide, also not while another one is down.
+/// The settings that apply while none are stored. No single member's flags decide, even while another member is down.
 fn common_flags(flags: &[Values]) -> Values {
     let limits = flags.iter().filter_map(|flags| flags.max_bytes).collect();
     Values {
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn one_member_does_not_decide_while_nothing_is_stored() {
+    fn without_stored_settings_the_majority_flags_apply_and_a_tie_takes_the_safer_value() {
         let flags = |max, name: &str| Values {
             max_bytes: Some(max),
             eviction: Some(name.to_owned()),

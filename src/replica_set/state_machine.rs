@@ -90,7 +90,7 @@ impl EngineData {
                     && self.proposer.waiting().is_none()
                     && !self.apply_lag.holds_producers());
         let mut stalled = self.stalled.lock();
-        // A write that hangs still does when this member has stepped down.
+        // A hung write stays hung after this member has stepped down.
         stalled.take_if(|(_, at)| *at != stats.durable || !is_blocked && *at >= self.proposer.last_agreed());
         if is_blocked {
             stalled.get_or_insert((Instant::now(), stats.durable));
@@ -114,7 +114,7 @@ impl EngineData {
             tick().await;
             if self.proposer.leads().is_some() {
                 self.lacks_room.store(true, Ordering::Relaxed);
-                // An error is reported otherwise.
+                // An error is reported elsewhere.
                 self.node.engine().ready(0).await.ok();
                 self.lacks_room.store(false, Ordering::Relaxed);
             }
@@ -276,7 +276,7 @@ impl Data for EngineData {
     }
 
     fn time(&self) -> Time {
-        // The flag first: a time that is read before it is set must not count as agreed.
+        // Reads the flag first: a time that is read before the flag is set must not count as agreed.
         let (is_agreed, engine) = (self.knows_time.load(Ordering::Acquire), self.node.engine());
         if is_agreed {
             return Time { now: engine.now().0, is_agreed };

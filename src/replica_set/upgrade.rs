@@ -1,4 +1,4 @@
-//! The part of a replica set in the gate of the format (`node::upgrade`).
+//! Upgrades the format version of a replica set (`node::upgrade`).
 //!
 //! No member is marked before all have agreed. So a marked member proves that all read its version, and the others follow it.
 

@@ -35,7 +35,7 @@ pub(crate) struct Disk {
     pub is_full: bool,
     /// A write waits for room.
     pub awaits_room: bool,
-    /// The fault is that of the disk of its tier.
+    /// The fault is on the disk of the tier.
     pub is_of_tier: bool,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct Meter(Mutex<Writes>);
 
 #[derive(Debug, Default)]
 struct Writes {
-    /// The start and the length of the running one.
+    /// The start time and the length of the write in progress.
     running: Option<(Instant, usize)>,
     awaits_room: bool,
     last_ms: [u64; 3],

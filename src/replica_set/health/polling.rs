@@ -49,7 +49,7 @@ fn limit_to_quorum(handlers: &PeerHandlers) {
     let (voters, progress) = (handlers.consensus.voters(), handlers.consensus.progress());
     let is_copying = |id: &u64| progress.get(id).is_some_and(|known| known.answers && known.behind.is_none());
     let able = voters.iter().copied().filter(|id| !is_copying(id));
-    // This member completes the quorum.
+    // This member is part of the quorum, so half of the voters are enough.
     let capacity = handlers.links.reports.capacity_of(voters.len() / 2, able.clone());
     handlers.node.engine().set_peers_capacity(capacity);
     // This comes second, so that producers that were held for full followers are refused.
@@ -72,7 +72,7 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
         if let Some(member) = handlers.consensus.members().remove(&id) {
             let (http, asked) = (links.address(id, &member), clock());
             let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
-            // Any quick failure to connect, but no timeout, which a slow link or a busy machine may cause.
+            // A quick failure to connect counts as a refusal. A timeout does not: a slow link or a busy machine may cause it.
             let is_refused = matches!(reply, Err(LinkError::NotSent(_)))
                 && asked_at.elapsed() < within.min(CONNECT_DEADLINE) / 2;
             let answer = match reply {

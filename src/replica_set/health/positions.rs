@@ -12,7 +12,7 @@ use crate::{
 impl PeerHandlers {
     /// The members that follow the log of this leader.
     pub(super) fn positions(&self, members: &BTreeMap<u64, Advertised>) -> Vec<Replica> {
-        // Read first: a member that lacks nothing afterwards has at least this.
+        // Read before the progress, so a member that shows no lag has at least this LSN.
         let durable = self.node.stats().durable;
         let positions = self.consensus.progress().into_iter().filter_map(|(id, progress)| {
             let (lsn, lag) = progress.behind?;

@@ -74,7 +74,7 @@ impl PeerHandlers {
         let (http, durable) = (&self.node.names().http, self.consensus.durable_entry());
         Report {
             run,
-            // Without `--advertise` it has no host.
+            // Without `--advertise` the address has no host.
             advertise: Some(http.clone())
                 .filter(|http| !http.trim_start_matches("https://").starts_with(':')),
             is_unable: unable_since.is_some_and(|since| since.elapsed() >= self.consensus.timing().election),
@@ -209,7 +209,7 @@ struct Leadership {
     follows: Option<Address>,
 }
 
-/// What was published before.
+/// Publishes the view, and remembers what it last published.
 pub(crate) struct Publisher {
     handlers: Arc<PeerHandlers>,
     hello: Hello,
@@ -220,7 +220,7 @@ pub(crate) struct Publisher {
     resigning_since: Option<Instant>,
     has_been_current: bool,
     leadership: Option<Leadership>,
-    /// While the set is healthy: the last entry of the log, and since when it is that.
+    /// While the set is healthy: the last entry of the log, and the time when it became the last.
     last_entry: Option<(u64, Instant)>,
 }
 
@@ -301,7 +301,7 @@ impl Publisher {
         let primary = primary.and_then(|id| advertised(facts.members.get(&id)?));
         let known =
             node.upstream().map(|upstream| Advertised { http: upstream.primary, resp: upstream.resp });
-        // While it copies, the thread that copies describes the primary.
+        // While this member copies the data, the copying thread describes the primary.
         if known != primary && !self.handlers.data.is_copying() {
             replication.elected(primary.clone());
         }
@@ -350,7 +350,7 @@ impl Publisher {
         });
         if facts.members != self.members && !facts.members.is_empty() {
             self.members.clone_from(&facts.members);
-            // Named as the founder, because a new node can copy the data from any member.
+            // This member names itself as the founder, because a new node can copy the data from any member.
             let set = Some(Formed { members: facts.members.clone(), founder: facts.own });
             node.greeting().set(&Hello { set, ..self.hello.clone() });
         }
@@ -376,7 +376,7 @@ impl Publisher {
                 Some(RELOADING.to_owned())
             }
             _ if !self.has_been_current => Some(STARTING.to_owned()),
-            // Until then the restart of another node would end the set.
+            // Until this member is a voter, the restart of another node would end the set.
             _ if is_memory_only(facts.own)
                 && !consensus.is_settled_voter()
                 && !facts.is_remote(facts.own) =>

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Has the id of the removed member. One that heals gets another id.
+/// The file that holds the id of the removed member. A member that heals gets another id.
 const NOTE: &str = ".removed";
 
 pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {

@@ -44,12 +44,12 @@ pub(crate) struct Report {
     pub disk_capacity: Option<u64>,
     /// As the primary this member would refuse producers, because too few other voters have room.
     pub are_peers_full: bool,
-    /// The time since it last received or stored entries.
+    /// The time since the member last received or stored entries.
     pub idle_ms: u64,
     /// The index and the term of `Consensus::durable_entry`.
     pub durable: u64,
     pub durable_term: u64,
-    /// The last frame that it has applied.
+    /// The last frame that the member has applied.
     pub applied: u64,
     pub flags: Values,
     /// The member runs with `--min-write-level one`.
@@ -63,25 +63,25 @@ pub(crate) struct Report {
     /// The skew of that clock, as measured by the receiver.
     #[serde(skip)]
     pub skew: Skew,
-    /// Why it must not vote.
+    /// Why the member must not vote.
     pub fault: Option<String>,
     /// The member has been the leader for an election timeout without taking writes.
     pub is_unable: bool,
     /// The member's engine is stepping down, which may reload all data.
     pub is_resigning: bool,
-    /// Says which of its serving threads is stuck.
+    /// Describes which of the member's serving threads is stuck.
     pub stuck: Option<String>,
-    /// Why its log has stopped.
+    /// Why the member's log has stopped.
     pub halted: Option<String>,
-    /// Damage in its files that is not repaired yet.
+    /// Damage in the member's files that is not repaired yet.
     pub damage: Option<String>,
     /// The member would refuse to lead, as it does just after a restart.
     pub is_ineligible: bool,
     /// The member's `--redeliver`. `None`: its release does not report it.
     pub redeliver: Option<Vec<String>>,
-    /// On the primary.
+    /// Sizing data, which only the primary reports.
     pub sizing: Option<Sizing>,
-    /// The long operations that it drives.
+    /// The long-running operations that the member drives.
     pub operations: Vec<Operation>,
     /// This member's view of the other members.
     pub sees: BTreeMap<u64, Seen>,
@@ -126,12 +126,12 @@ pub(crate) struct Assessment {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Seen {
-    /// Where it last answered, and which process.
+    /// The address at which the member last answered, and the process that answered.
     pub http: String,
     pub run: u64,
     /// The time since that request was sent.
     pub age_ms: u64,
-    /// The highest `durable` that it has reported, with its term.
+    /// The highest `durable` that the member has reported, with its term.
     pub durable: u64,
     pub durable_term: u64,
 }
@@ -144,7 +144,7 @@ pub(crate) fn highest(one: Place, other: Place) -> Place {
 /// The last answer of a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Answered {
-    /// `None`: it runs a release without reports.
+    /// `None` if the member runs a release without reports.
     pub report: Option<Report>,
     pub http: String,
     pub asked_at: Instant,
@@ -153,7 +153,7 @@ pub(crate) struct Answered {
 }
 
 impl Answered {
-    /// The time since it arrived.
+    /// The time since the answer arrived.
     pub fn age(&self) -> Duration {
         self.asked_at.elapsed().saturating_sub(self.round_trip)
     }
@@ -257,7 +257,7 @@ impl Reports {
         Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref()?.applied)
     }
 
-    /// Whether a member has reported another zone than this.
+    /// Whether a member has reported a zone other than `zone`.
     pub fn is_outside(&self, id: u64, zone: &str) -> bool {
         self.zone(id).flatten().is_some_and(|its| its != zone)
     }
@@ -305,7 +305,7 @@ impl Reports {
         })
     }
 
-    /// For the report of this member.
+    /// What this member has seen of the others, for its own report.
     pub fn seen(&self) -> BTreeMap<u64, Seen> {
         let seen = |(id, answered): (u64, Answered)| {
             let (run, age_ms) = (answered.report?.run, answered.asked_at.elapsed().as_millis() as u64);

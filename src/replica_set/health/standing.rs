@@ -28,16 +28,16 @@ pub(crate) struct Standing {
     ballot: Ballot,
     /// Where another process has answered as this member. Final: a partition may hide that process later.
     twin: Option<String>,
-    /// Why a recovery has taken it out of its set. Final too.
+    /// Why a recovery has taken this member out of its set. Never reset.
     pub withdrawn: Option<&'static str>,
-    /// Why it must not vote.
+    /// Why this member must not vote.
     pub fault: Option<String>,
-    /// Since when it has been elected without taking writes.
+    /// Since when this member has been the elected leader without taking writes.
     pub unable_since: Option<Instant>,
 }
 
 impl Standing {
-    /// `has_history`: it has taken part before this start. Otherwise there is nothing that it could have forgotten.
+    /// `has_history`: the member took part in Raft before this start. Otherwise it cannot have forgotten anything.
     pub fn new(id: u64, run: u64, timing: Timing, has_history: bool) -> Standing {
         let ballot = Ballot { abstains: has_history, ..Ballot::default() };
         Standing {
@@ -58,12 +58,12 @@ impl Standing {
         self.ballot
     }
 
-    /// Whether it must neither send nor answer a message of Raft: the two processes could be part of two majorities.
+    /// Whether a clone exists. Then no Raft message may be sent or answered: the two processes could be part of two majorities.
     pub fn is_twin(&self) -> bool {
         self.twin.is_some()
     }
 
-    /// Takes the recent answers of the others. `last`: the end of its log.
+    /// Updates the standing from the recent answers of the others. `last`: the end of this member's log.
     pub fn update(&mut self, answers: &BTreeMap<u64, Answered>, voters: usize, last: Place) {
         for (id, answered) in answers {
             let seen = answered.report.as_ref().and_then(|report| report.sees.get(&self.id));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_old_copy_supports_no_log_that_lacks_what_it_had() {
+    async fn an_old_copy_has_a_fault_until_its_log_reaches_the_entry_that_others_saw() {
         let mut standing = Standing::new(OWN, RUN, Timing::default(), true);
         standing.update(&saw(RUN, 0, 300), 3, entry(100));
         assert!(standing.ballot().had == entry(300) && standing.fault.as_ref().unwrap().contains("old copy"));

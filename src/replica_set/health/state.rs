@@ -1,4 +1,4 @@
-//! Says in the words of the verdict how this member's set is doing.
+//! Describes the state of this member's set for the verdict.
 
 use super::{
     report::{Assessment, Condition, State},
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Facts {
-    /// `is_lasting`: an outage has lasted longer than a failover.
+    /// The state of the set. `is_lasting`: an outage has lasted longer than a failover.
     pub fn state(&self, assessment: &Assessment, is_lasting: bool) -> SetState {
         let needs_one =
             self.voters.len() < 2 || self.reports.values().flatten().any(|report| report.allows_one);
@@ -123,7 +123,7 @@ impl Facts {
         }
     }
 
-    /// For a member that does not do its part, while the others commit writes.
+    /// The finding for a member that does not do its part, while the others commit writes.
     fn of_member(&self, id: u64, condition: &Condition, survives_failures: usize) -> Option<Finding> {
         let name = self.name(id);
         let (what, remedy) = match condition.state {

@@ -62,13 +62,13 @@ pub(crate) struct Facts {
     pub last_lags: BTreeMap<u64, Lag>,
 }
 
-/// Why a leader gives way.
+/// Why a leader steps down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StepDownReason {
     pub why: String,
     /// Writes still commit.
     pub is_slow_only: bool,
-    /// The write that it is waiting for will not commit.
+    /// The write that the leader is waiting for will not commit.
     pub is_stuck: bool,
     pub successor: u64,
 }
@@ -317,7 +317,7 @@ impl Facts {
         Some([skews[skews.len().checked_sub(self.quorum())?], skews[self.quorum() - 1]])
     }
 
-    /// Names no measured skew, because each change of the text is logged.
+    /// Lists the members with skewed clocks. Omits the measured skew, because each change of the text is logged.
     fn skewed_clocks(&self) -> Option<String> {
         let describe = |id: &u64| {
             let (skew, max) = (self.report(*id)?.skew, Skew::BETWEEN_NODES_MAX);
@@ -346,7 +346,7 @@ impl Facts {
         able
     }
 
-    /// Why this leader should give way. Only if a majority without it would do better: trouble that all share is no reason.
+    /// Why this leader should step down. Only if a majority without it would do better: trouble that all share is no reason.
     pub fn handicap(&self) -> Option<StepDownReason> {
         let (own, timing) = (self.disk(self.own), self.timing);
         let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copying_member_relies_on_its_source_only_if_it_knows_no_better() {
+    fn a_copying_member_relies_on_its_source_only_without_a_known_primary_or_a_problem_of_its_own() {
         let copying = |disk| Facts { is_copying: true, primary: None, ..of([disk, WELL, WELL]) };
         assert!(copying(WELL).relies_on_source());
         for facts in [

@@ -68,7 +68,7 @@ impl Facts {
             .map(|(id, _)| id)
     }
 
-    /// Without a primary there are none, because no member is known to be current.
+    /// The findings about zones. Empty without a primary, because no member is then known to be current.
     pub fn zone_findings(&self, assessment: &Assessment) -> Vec<Finding> {
         let state = self.zone_state(assessment);
         if self.primary.is_none() || state.members.is_empty() {

@@ -1,7 +1,7 @@
 //! Finds members that have moved, and stores their new addresses in the membership.
 //!
 //! A member is its id, not its address. While one does not answer, the others ask every address that they know of who is there:
-//! those in `--peers`, and those that have recently asked them. A member that nobody reaches asks too, which tells the others
+//! those in `--peers`, and those that have recently asked them. An unreachable member asks too, which tells the others
 //! where it is. An address is given up only while it does not answer, or names another one, so a clone cannot displace its original.
 
 use std::{
@@ -62,7 +62,7 @@ pub(crate) async fn search(handlers: Arc<PeerHandlers>, peers: Vec<Address>) {
         }
         for (id, member) in others.iter().filter(|(id, _)| is_missing(id)) {
             let known = links.address(*id, member);
-            // At its known address it is still loading its data.
+            // A member that answers at its known address is still loading its data.
             if let Some(found) = found.get(id).filter(|found| found.iter().all(|at| at.to_string() != known))
             {
                 tracing::info!("{} does not answer at {known}, and was found at {}", member.name, found[0]);
@@ -88,7 +88,7 @@ async fn follow_advertised(handlers: &PeerHandlers) {
 }
 
 /// The addresses at which wanted members answer, in the given order. Old addresses may swallow packets, so once a member is
-/// found, it waits only as long again.
+/// found, the search waits only about as long as it has taken so far.
 async fn ask_all(
     handlers: &PeerHandlers,
     addresses: Vec<Address>,
@@ -132,7 +132,7 @@ fn candidates<'a>(
     old().chain(peers.iter().cloned()).chain(by_name).chain(new_ports).chain(by_ip)
 }
 
-/// On the primary: stores changed addresses. On every member: keeps those in the file `ROLE` current, which recognise a copy.
+/// On the primary: stores changed addresses. On every member: updates the addresses in `ROLE`, which serve to detect a copy.
 pub(crate) async fn adopt(handlers: Arc<PeerHandlers>) {
     let mut remembered = BTreeMap::new();
     loop {
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_before_ip_addresses() {
+    fn host_names_are_tried_before_ip_addresses() {
         let addresses =
             |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<Address>>();
         let missing = Member { http: "https://old:1".to_owned(), ..Member::default() };

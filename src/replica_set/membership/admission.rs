@@ -26,7 +26,7 @@ use crate::{
     replication::limits::Limits,
 };
 
-/// Whose place a node takes.
+/// The member that a joining node replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Replaces<'a> {
     /// The node replaces the member that it was before, if there is one.
@@ -117,7 +117,7 @@ impl PeerHandlers {
     async fn identify(&self, address: &Address, own: &str, replaces: Replaces<'_>) -> Result<Hello> {
         let begun = Instant::now();
         loop {
-            // As a member, because a waiting node calls other callers back, and would then count as a spare.
+            // Greets as a member, because a waiting node calls other callers back, and would then count as a spare.
             let hello = self.links.network.hello(address, own, true).await;
             let hello = hello.map_err(|e| unable(format!("cannot identify the new node: {e}")))?;
             let members = self.consensus.members();
@@ -128,7 +128,7 @@ impl PeerHandlers {
             {
                 return Ok(hello);
             }
-            // Then its log and its votes are of this set. A recovery changes the ids and the base.
+            // A shared member shows that the node's log and votes belong to this set. A recovery changes the ids and the base.
             let is_shared =
                 |(id, its): (&u64, &Member)| members.get(id).is_some_and(|own| own.base == its.base);
             let was_here = hello.set.iter().flat_map(|set| &set.members).any(is_shared);
@@ -165,7 +165,7 @@ impl PeerHandlers {
         refusal(flags).and(refusal(in_force)).map_or(Ok(()), |differs| Err(Error::invalid(differs)))
     }
 
-    /// The join that a request means. A repeated request continues the running one.
+    /// Plans the join for a request. A repeated request continues the running join.
     fn plan(&self, id: u64, member: &Member, replaces: Replaces<'_>) -> Result<Join> {
         let (members, voters) = (self.consensus.members(), self.consensus.voters());
         let (joins, http) = (self.newcomers.state().joins.clone(), &member.http);
@@ -187,7 +187,7 @@ impl PeerHandlers {
             old.extend(&task.replaces);
             only_if_gone = task.only_if_gone;
         }
-        // The former id of a healed member leaves with it, or for it.
+        // The former id of a healed member is removed when that member joins or is replaced.
         let is_former = |former: &&u64| {
             !voters.contains(former) && old.iter().chain([&id]).any(|new| is_healed_from(*new, **former))
         };

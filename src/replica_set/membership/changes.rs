@@ -68,7 +68,7 @@ impl PeerHandlers {
         Err(unable(format!("that node {obstacle}, name={}", facts.members[&successor].name)))
     }
 
-    /// Waits while a member would refuse the lead. Asks it, because its last report may be from before its restart.
+    /// Waits while a member would refuse to lead. Asks the member directly, because its last report may predate its restart.
     async fn becomes_eligible(&self, member: (u64, &Member)) -> bool {
         let timing = self.consensus.timing();
         let eligible = async {

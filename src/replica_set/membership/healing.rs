@@ -86,7 +86,7 @@ impl Healing {
         waiting.map_or(Ok(None), |membership| Healing::load(vfs, dir, membership.id))
     }
 
-    /// Step 3.
+    /// Step 3: moves the data and the ledger to `lost/`.
     pub fn set_aside(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         Quarantine::of(vfs, dir, self.damaged_id).fill().map_err(Error::from_engine)
     }
@@ -129,7 +129,7 @@ pub(crate) struct DamagedMember<'a> {
     _lock: Box<dyn DirLock>,
 }
 
-/// Proves step 1.
+/// Proof that step 1 is complete: the member has lost its vote.
 pub(crate) struct Retired(());
 
 impl<'a> DamagedMember<'a> {
@@ -229,7 +229,7 @@ impl<'a> DamagedMember<'a> {
         }
     }
 
-    /// Step 2.
+    /// Step 2: records the healing and the new id.
     pub fn renew(self, _: Retired, random: u64, now: UnixMillis) -> Result<()> {
         let DamagedMember { vfs, dir, id: damaged_id, file, members, _lock } = self;
         let (id, lost) = (healed_id(damaged_id, random), dir.join(LOST_DIR));
@@ -256,7 +256,7 @@ fn others(set: &Formed, own: u64) -> Vec<Address> {
 }
 
 impl PeerHandlers {
-    /// Step 1, on the primary.
+    /// Step 1, on the primary: takes the vote from the damaged member.
     pub(crate) async fn retire(&self, id: u64) -> Result<()> {
         self.consensus.expect_demotion(id);
         if self.data.leads().is_none() {

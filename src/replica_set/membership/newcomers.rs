@@ -41,7 +41,7 @@ use crate::{
 /// The result of one step of a join.
 enum Outcome {
     Finished,
-    /// With the obstacle, if there is one.
+    /// The join must wait. Holds the obstacle, if there is one.
     Waits(Option<String>),
     Obsolete(String),
     /// This primary is the member to replace.
@@ -107,7 +107,7 @@ impl PeerHandlers {
         Ok(turn)
     }
 
-    /// Step 1. The caller has the turn.
+    /// Step 1: stores the join, and lists the node as a learner. The caller holds the `turn` lock.
     pub(super) async fn begin_join(&self, id: u64, member: Member, join: Join) -> Result<()> {
         {
             let mut state = self.newcomers.state();
@@ -123,7 +123,7 @@ impl PeerHandlers {
         Ok(())
     }
 
-    /// The caller has the turn.
+    /// Removes the new member, and records why. The caller holds the `turn` lock.
     pub(super) async fn undo_join(&self, id: u64, why: &str) -> Result<()> {
         let name = self.consensus.members().remove(&id).unwrap_or_default().name;
         self.consensus.remove(id, VOTERS_MIN).await.map_err(failed)?;
@@ -144,7 +144,7 @@ impl PeerHandlers {
         }
     }
 
-    /// Does what is due. True: this primary must hand over first.
+    /// Takes the steps that are due. Returns true if this primary must hand over first.
     async fn step(&self) -> Result<bool> {
         let _turn = self.take_turn().await?;
         let may_hand_over =

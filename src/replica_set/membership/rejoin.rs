@@ -23,7 +23,7 @@ use crate::{
 /// On the primary: replaces members whose process has restarted.
 pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
     let mut told = String::new();
-    // By the id of a node whose join was undone: how often, and when it was last.
+    // For each node whose join was undone, by id: the number of undone joins, and the time of the last one.
     let mut undone = BTreeMap::<u64, (u32, Instant)>::new();
     let has_disks = !is_memory_only(handlers.consensus.id());
     loop {
@@ -113,7 +113,7 @@ async fn ask(handlers: &PeerHandlers, address: &Address) -> Option<Hello> {
         .ok()
 }
 
-/// Waits until this node no longer answers at its address. It would never catch up.
+/// Waits until this node no longer answers at its address, after which it would never catch up.
 async fn until_gone(handlers: &PeerHandlers, address: &Address, id: u64) {
     loop {
         sleep(4 * REJOIN_EVERY).await;

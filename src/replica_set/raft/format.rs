@@ -43,7 +43,7 @@ impl From<LogId> for types::LogId {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Vote {
     leader_id: LeaderId,
-    /// A quorum has granted it.
+    /// A quorum has granted this vote.
     committed: bool,
 }
 

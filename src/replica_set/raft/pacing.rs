@@ -50,7 +50,7 @@ pub(super) struct Paced<S> {
     /// A request without entries, which has the commit that the follower does not know.
     held: Option<Append>,
     announced: Option<LogId>,
-    /// From then on a commit is sent with the next entries, or at once if none is held.
+    /// After this instant, a commit is sent with the next entries, or at once if none is held.
     due: Instant,
     /// When the oldest held commit has waited for an interval.
     held_until: Option<Instant>,
@@ -71,7 +71,7 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
         }
     }
 
-    /// The next request to send, when the last one is answered. Its answer also answers those that were left out.
+    /// The next request to send, once the previous one is answered. The answer also covers the requests that were skipped.
     pub async fn next(&mut self) -> Option<Append> {
         self.let_entries_gather().await;
         let request = self.next_due().await?;

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::replica_set::timing::MESSAGE_TIME;
 
-/// The most messages per round trip. If a disk turns slow, as many syncs queue up once.
+/// The most messages per round trip. If a disk turns slow, up to this many syncs queue up once.
 const PER_ROUND_TRIP_MAX: u128 = 8;
 
 type Append = AppendEntriesRequest<Types>;
@@ -36,17 +36,17 @@ impl Window {
     /// Each message waits for the answer to the one before.
     pub const ONE: Window = Window { messages: 1, spacing: Duration::ZERO };
 
-    /// A follower syncs one message at a time. More than fit into a round trip would only queue there, and not share a sync.
+    /// A follower syncs one message at a time. Messages beyond those that fit into a round trip would queue, and not share a sync.
     pub fn of(round_trip: Duration, sync: Duration) -> Window {
         match (round_trip.as_micros() / (sync + MESSAGE_TIME).as_micros()).min(PER_ROUND_TRIP_MAX) as u32 {
             0 => Window::ONE,
-            // One more leaves while the oldest is synced.
+            // One more message is sent while the oldest is synced.
             fit => Window { messages: fit as usize + 1, spacing: round_trip / fit },
         }
     }
 }
 
-/// The way from the log of the leader to one follower.
+/// The channel from the log of the leader to one follower.
 pub(super) trait Follower: Copy {
     type Answer: Future<Output = Answered>;
 
@@ -59,13 +59,13 @@ pub(super) trait Follower: Copy {
     fn announce_commit(self, accepted: Sent) -> impl Future<Output = ()> + Send;
 }
 
-/// A request that has left.
+/// A request that was sent.
 #[derive(Clone, Copy)]
 pub(super) struct Sent {
     pub vote: Vote,
     prev: Option<LogId>,
     pub last: Option<LogId>,
-    /// Zero without entries.
+    /// The size of the request's entries; zero if it has none.
     bytes: u64,
     pub at: Instant,
     /// An earlier request was in flight.

@@ -212,7 +212,7 @@ impl Links {
         })
     }
 
-    /// Has a request compressed if the member is in another zone.
+    /// Marks a request for compression if the member is in another zone.
     fn for_member(&self, id: u64, request: Body) -> Body {
         Body {
             is_compressible: self.data.zone().is_some_and(|own| self.reports.is_outside(id, own)),

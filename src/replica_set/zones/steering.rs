@@ -59,7 +59,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
             if let Err(error) = handlers.hand_over_to(successor).await {
                 tracing::warn!("{name} has not taken over, so the members elect a primary: {error}");
             }
-            // If it has failed, the next attempt waits, so that writes do not pause again and again.
+            // If the handover has failed, the next attempt waits, so that writes do not pause again and again.
             steering = Steering { followed: facts.layout.policy.revision, ..Steering::default() };
         }
     }
@@ -67,7 +67,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
 
 #[derive(Debug, Default)]
 struct Steering {
-    /// The process of each healthy follower, and since when it has been that.
+    /// The process of each healthy follower, and since when it has been healthy.
     healthy: BTreeMap<u64, (u64, Instant)>,
     /// The last revision of the policy that was carried out. A later one is an operator's command, which does not wait.
     followed: u64,
@@ -75,7 +75,7 @@ struct Steering {
 
 impl Steering {
     fn observe(&mut self, facts: &Facts) {
-        // A primary begins anew, so the lead does not return to one that has just handed over to stop.
+        // A primary's healthy time is reset, so the lead does not return to a member that has just handed over in order to stop.
         let followers = facts
             .reports
             .iter()

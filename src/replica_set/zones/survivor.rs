@@ -108,7 +108,7 @@ impl PeerHandlers {
         let (node, facts) = (&self.node, self.facts());
         let (engine, plan) = (node.engine(), node.topology().recovery_plan());
         let (mut members, mut zones) = (facts.members, facts.layout.zones);
-        // Raft learns them only when the founder invites the others.
+        // Raft learns the members only when the founder invites the others.
         if let Some(plan) = plan.filter(|plan| plan.id == facts.own && members.len() < 2) {
             members.clone_from(&plan.set.members);
             zones = members.keys().filter_map(|id| Some((*id, plan.policy.primary.clone()?))).collect();

@@ -56,7 +56,7 @@ impl Consensus {
         if !is_transferred && self.since_leader().is_some_and(|silence| silence < VOTE_HOLDOFF) {
             return Ok(VoteResponse::new(own, self.log.last(), false));
         }
-        // Kept only where openraft ignores the lease: no message of the leader may renew it before openraft has the vote.
+        // Holds the lock only if openraft ignores the lease: no message of the leader may renew it before openraft has the vote.
         let _turn = (is_free || own.committed && own.leader_id.voted_for == request.vote.leader_id.voted_for)
             .then_some(turn);
         // openraft waives only the lease of the vote that is named, so a late transfer cannot end that of a newer leader.

@@ -21,7 +21,7 @@ use crate::replica_set::{
 const WAITS: &str = "this member waits for its disk";
 
 impl Consensus {
-    /// Answers a message of another member, which came with this time. The caller has checked that the sender is a peer.
+    /// Answers a message of another member. `time` is the time sent with it. The caller has checked that the sender is a peer.
     pub async fn answer(&self, request: Bytes, time: Option<u64>) -> Vec<u8> {
         let answer = match Request::decode(request) {
             Ok(Request::Append(request)) if !request.entries.is_empty() => {

@@ -62,7 +62,7 @@ pub enum Suffrage {
 pub(super) type SuffrageOf = Box<dyn Fn(u64) -> Suffrage + Send + Sync>;
 
 impl Consensus {
-    /// Sets who should vote, once. It is asked after a barrier, when the data have every committed change.
+    /// Sets, once, the function that decides who votes. It is called after a barrier, when the data have every committed change.
     pub(crate) fn decide_suffrage_by(&self, suffrage: impl Fn(u64) -> Suffrage + Send + Sync + 'static) {
         self.suffrage.get_or_init(|| Box::new(suffrage));
     }
@@ -96,7 +96,7 @@ impl Consensus {
         self.change(ChangeMembers::AddNodes(others)).await
     }
 
-    /// Afterwards the log alone is not enough for a new member, so it copies the data that the founder had before.
+    /// Purges the first log entry, so that a new member cannot rely on the log alone, and copies the founder's earlier data.
     async fn purge_first_entry(&self) -> io::Result<()> {
         self.commit_barrier().await?;
         let applied = self.last_index();
@@ -245,12 +245,12 @@ impl Consensus {
         let retires = |id: &u64| {
             self.retiring.lock().contains(id) || is_memory_only(*id) && *id != self.id() && !self.answers(*id)
         };
-        // With zones it may always be one, because the policy may have changed again since.
+        // With zones any such change may be a demotion, because the policy may have changed again since.
         new.is_subset(old)
             && (self.suffrage(self.id()) != Suffrage::Universal || old.difference(new).any(retires))
     }
 
-    /// Notes that a member wants to be demoted. If this one has to finish that change, it does not take it for a removal.
+    /// Notes that a member wants to be demoted, so that this member does not finish that change as a removal.
     pub(crate) fn expect_demotion(&self, id: u64) {
         if self.members().contains_key(&id) {
             self.retiring.lock().insert(id);
@@ -265,7 +265,7 @@ impl Consensus {
         self.demote_all(|| [id].into()).await
     }
 
-    /// `chosen` is called when earlier changes have ended.
+    /// Takes the vote from the members that `chosen` returns. Calls `chosen` when earlier changes have ended.
     async fn demote_all(&self, chosen: impl Fn() -> BTreeSet<u64>) -> io::Result<()> {
         let _turn = self.begin_change().await?;
         let ids = &chosen() & &self.voters();

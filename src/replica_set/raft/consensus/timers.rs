@@ -115,7 +115,7 @@ impl Consensus {
                 let vote_takes = Duration::from_millis(self.disk().worst_ms).min(VOTE_SYNC_MAX);
                 (since, wait) = (now, timing.election + jitter() + 3 * vote_takes);
             }
-            // While its vote is being saved, it hears nobody.
+            // While its vote is being saved, this member receives no messages.
             if self.disk().is_busy {
                 since = now;
             }

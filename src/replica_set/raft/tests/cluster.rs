@@ -119,7 +119,7 @@ impl Cluster {
         self.cut(away);
         let behind = self.member(leader).last_index();
         self.write((leader, term), 1..40, 1 << 20).await;
-        // The leader keeps its entries until it has been silent for a while.
+        // The leader keeps its entries until the follower has been silent for a while.
         until("a purge", || leader.ledger.open().1.purged.is_some_and(|purged| purged.index > behind)).await;
         away
     }
@@ -187,7 +187,7 @@ async fn a_member_that_was_away_too_long_copies_the_data() {
     cluster.same(term, 41).await;
     assert!(*away.data.copies.lock().unwrap() > 0);
 
-    // A restart begins at what was copied.
+    // After a restart, the member continues from the copied data.
     cluster.stop(away).await;
     cluster.start(away).await;
     cluster.write((leader, term), 42..44, 100).await;
@@ -235,7 +235,7 @@ async fn an_uncommitted_group_never_reaches_the_data() {
 /// The data have passed the LSN of an entry that was never committed: they were copied from another member
 /// just before a power cut.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_entry_does_not_count_as_applied_because_of_its_number() {
+async fn members_converge_after_copied_data_has_passed_the_lsn_of_an_uncommitted_entry() {
     let cluster = Cluster::of(3).await;
     let (old, term) = cluster.leader(0).await;
     cluster.write((old, term), 1..3, 100).await;

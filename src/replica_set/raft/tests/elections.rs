@@ -26,7 +26,7 @@ use crate::replica_set::{
 const OWN: u64 = 1;
 const RIVAL: u64 = 2;
 const VOTER: u64 = 3;
-/// With this time for a vote, a candidate asks ahead.
+/// When a vote takes this long, a candidate collects votes before it campaigns.
 const SLOW: Duration = Duration::from_millis(550);
 
 /// A request for a vote.

@@ -96,7 +96,7 @@ impl Set {
             DeathWhileUneven => {
                 self.members.iter().for_each(|member| member.sync_micros.store(550_000, Ordering::Relaxed));
                 self.members[(old + 1) % size].sync_micros.store(270_000, Ordering::Relaxed);
-                // Until the slower ones know it, and let that one campaign first.
+                // Waits until the slower members know of the faster one, and let it campaign first.
                 thread::sleep(WATCHED);
                 self.end_member(old, &Death::Killed);
             }

@@ -200,7 +200,7 @@ impl Set {
         matches!(changed, Ok(Ok(()))).then_some(max)
     }
 
-    /// The next start there is a new member with an empty disk.
+    /// Kills a member, and discards its disk. The node next starts as a new member.
     fn lose_disk(&mut self, at: usize) {
         self.end_member(at, &Death::Killed);
         let Start { hello, me, .. } = self.members[at].start.clone();

@@ -41,7 +41,7 @@ use crate::{
 
 /// So short that logs and ledgers often begin a new segment.
 const SEGMENT_BYTES: u64 = 64 << 10;
-/// The flag of every member. The clients write far less.
+/// The memory limit of every member. The clients write far less.
 pub const LIMIT: u64 = 64 << 20;
 pub const DIR: &str = "/data";
 

@@ -339,7 +339,7 @@ fn swap_groups(request: &mut Request) -> bool {
     }
 }
 
-/// A planted bug: a member grants every vote, however it has refused.
+/// A planted bug: a member grants every vote, even one that it has refused.
 fn grant(request: &Request) -> Option<Vec<u8>> {
     let granted = |asked: &VoteRequest<Types>| VoteResponse::new(asked.vote, asked.last_log_id, true);
     match request {

@@ -45,7 +45,7 @@ impl Set {
 }
 
 #[test]
-fn a_new_leader_that_reads_no_other_clock_does_not_take_its_own() {
+fn a_new_leader_does_not_adopt_its_fast_clock_while_its_time_queries_are_lost() {
     on_settled_set(3, |mut set| {
         let majority = set.kill_all();
         set.network.wires().time_queries_to_lose.insert(majority[0], 2 * set.members.len());

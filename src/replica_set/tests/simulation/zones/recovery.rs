@@ -48,7 +48,7 @@ const FAULTS: [Fault; 6] = [
     Fault::DiskIsFull,
     Fault::SecondRecovery,
 ];
-/// The lost site returns, or not.
+/// Each fault at each message, with and without the return of the lost site.
 const CASES: u64 = MESSAGES * FAULTS.len() as u64 * 2;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
