@@ -26,7 +26,7 @@ use super::{
     string::{self, array, read_length, write_length, wrong},
 };
 
-/// Whose encoding a hash with deadlines has. Neither product reads that of the other.
+/// The encoding of a hash with field deadlines. Redis and Valkey cannot read each other's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// Redis 7.4 and later.
@@ -42,7 +42,7 @@ enum Form {
     TextScores,
     /// Each field is followed by its deadline.
     DeadlineAfter,
-    /// Each field follows its deadline, from which this was subtracted.
+    /// Each field follows its deadline, which is stored as an offset from this base.
     DeadlineBefore(u64),
     /// Packed strings. `true`: with deadlines.
     Packed(Layout, bool),
@@ -64,12 +64,12 @@ fn type_of(kind: u8, dialect: Dialect) -> Option<DataType> {
     }
 }
 
-/// Reads the elements of one value. It holds one of them, and one packed string.
+/// Reads the elements of one value. Buffers only one element and one packed string.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     pub(crate) data_type: DataType,
     form: Form,
-    /// Elements or packed strings that are not begun.
+    /// The number of elements or packed strings that are still unread.
     left: u64,
     packed: Option<Packed>,
     stream: Option<Box<stream::Decoder>>,
@@ -153,7 +153,7 @@ impl Decoder {
         }
     }
 
-    /// Reads an element, and returns its score and deadline. `None` for a packed string, and if it is too long.
+    /// Reads an element, and returns its score and deadline. `None` if it opened a packed string, or the element is too long.
     fn read(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'static>>> {
         let mut element = Element::default();
         match self.form {
@@ -324,7 +324,7 @@ impl Encoder {
         write_length(out, self.stream.as_ref().map_or(self.len, |stream| stream.nodes))
     }
 
-    /// Writes what follows them.
+    /// Writes what follows the elements.
     pub(crate) fn end(&mut self, out: &mut impl Write) -> io::Result<()> {
         self.stream.as_mut().map_or(Ok(()), |stream| stream.end(out))
     }
@@ -445,7 +445,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_change_of_a_packed_string_panics(
+        fn a_corrupted_packed_string_causes_no_panic(
             kind in 9u8..24,
             sample in prop::sample::select(&[ZIPLIST, LISTPACK, TRIPLE][..]),
             changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 1..3),

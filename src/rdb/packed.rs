@@ -13,7 +13,7 @@ use std::io;
 
 use super::string::wrong;
 
-/// A packed string of this length is read even if elements must be shorter.
+/// A packed string of up to this length is accepted even if the limit for elements is lower.
 pub(super) const PACKED_LEN: u64 = 64 << 20;
 const END: u8 = 0xff;
 /// In a ziplist and a zipmap: a length of four bytes follows.
@@ -111,7 +111,7 @@ impl Listpack {
         self.count += 1;
     }
 
-    /// The listpack of its entries, and those of `rest`.
+    /// Encodes a listpack with these entries, followed by those of `rest`.
     pub(super) fn finish(&self, rest: &Listpack) -> Vec<u8> {
         let len = (self.bytes.len() + rest.bytes.len() + 7) as u32;
         let count = u16::try_from(self.count + rest.count).unwrap_or(u16::MAX);
@@ -237,7 +237,7 @@ fn signed(rest: &mut &[u8], width: usize) -> Option<i64> {
     Some(i64::from_le_bytes(bytes) >> (64 - 8 * width))
 }
 
-/// The number of which these are the lowest bits in two's complement.
+/// Sign-extends a two's complement number of `bits` bits.
 fn extended(low: usize, bits: u32) -> i64 {
     (low as i64) << (64 - bits) >> (64 - bits)
 }

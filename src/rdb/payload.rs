@@ -19,7 +19,7 @@ use super::{
 /// The RDB version of Redis 7.2, the last one that both Redis and Valkey accept.
 pub(crate) const VERSION: u16 = 11;
 pub(crate) const VERSION_7_0: u16 = 10;
-/// The first one of Valkey alone.
+/// The first RDB version that only Valkey uses.
 const VALKEY_VERSION: u16 = 80;
 const FOOTER_LEN: usize = 10;
 
@@ -82,7 +82,7 @@ pub(crate) fn of_functions<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8>
     seal(out, VERSION)
 }
 
-/// The codes in such a payload. `None` if it is damaged, or if they are longer than `len_max` together.
+/// The code of each library in a `FUNCTION DUMP` payload. `None` if it is damaged, or the total length exceeds `len_max`.
 pub(crate) fn functions(payload: &[u8], mut len_max: u64) -> Option<Vec<Vec<u8>>> {
     let (mut rest, mut codes) = (open(payload)?.0, Vec::new());
     while !rest.is_empty() {

@@ -38,7 +38,7 @@ fn origin(node: &Node) -> String {
     format!("id-{:016x}", id >> 64)
 }
 
-/// Blocks. Also returns whether a field of a hash has a deadline.
+/// Writes the dump to `out`, blocking the thread. Returns `out`, and whether any field of a hash has a deadline.
 pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, bool)> {
     let served = || node.placement().map(|placement| placement.served());
     let (engine, served_before) = (node.engine(), served());

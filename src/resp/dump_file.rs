@@ -86,7 +86,7 @@ impl DumpFile {
         self.saves.lock()
     }
 
-    /// `None` if the file is never written.
+    /// The state of the saves; `None` if the file is never written.
     pub fn saves(&self) -> Option<Saves> {
         self.read_by.map(|_| *self.lock())
     }
@@ -155,7 +155,7 @@ impl DumpFile {
         }
     }
 
-    /// Saves without a request, if anything has changed. Then only a file that exists is worth a warning.
+    /// Saves without a request, if anything has changed. If the file is never written, warns only when one exists.
     pub async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
         let is_due =
             self.lock().lsn != Some(node.stats().appended) && (self.read_by.is_some() || self.path.exists());
@@ -179,14 +179,14 @@ impl DumpFile {
         loop {
             tokio::time::sleep(SCHEDULE_POLL).await;
             if node.live().checkpoint_interval().is_some_and(|interval| node.uptime() >= last + interval) {
-                // The log has the error.
+                // The error is already logged.
                 self.refresh(node).await.ok();
                 last = node.uptime();
             }
         }
     }
 
-    /// Call it when no client can write any more, so that the file has every write.
+    /// Saves at shutdown. Call it when no client can write any more, so that the file has every write.
     pub async fn save_at_stop(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
         if self.skips_stop.load(Relaxed) { Ok(()) } else { self.refresh(node).await }
     }
@@ -216,7 +216,7 @@ impl DumpFile {
     }
 
     fn replace(&self, node: &Node, read_by: ReadBy, temporary: &Path) -> io::Result<()> {
-        // A crash may have left it.
+        // A crash may have left the temporary file.
         fs::remove_file(temporary).ok();
         let file = File::options().write(true).create_new(true).open(temporary)?;
         let is_whole = || match node.is_incomplete() {

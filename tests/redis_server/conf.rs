@@ -113,7 +113,7 @@ fn more_databases_start_with_a_warning_and_only_their_use_is_refused() {
 }
 
 #[test]
-fn valid_lines_of_redis_8_start_and_say_what_they_lack() {
+fn the_server_starts_with_redis_8_directives_and_logs_what_it_does_not_support() {
     let text = "include conf.d/*.conf\nsupervised upstart\nmaxmemory-policy allkeys-lrm\nnotify-keyspace-events ExocaSTIV";
     let node = start(&site(&[("r.conf", text)]), "");
     ["LRU in place of LRM", "no events for the letters ocaSTIV"].iter().for_each(|text| node.says(text));

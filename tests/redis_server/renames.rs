@@ -58,7 +58,7 @@ fn an_append_only_file_has_new_and_original_names() {
 }
 
 #[test]
-fn a_wrong_rename_is_refused_without_its_names() {
+fn an_invalid_rename_is_refused_without_showing_the_secret_name() {
     for (text, why) in [
         ("rename-command flushal s3cret", "no such command"),
         ("rename-command get s3cret\nrename-command get other", "no such command"),

@@ -43,7 +43,7 @@ fn shut_down(node: &mut Node, option: &str) {
 }
 
 #[test]
-fn without_the_setting_each_save_warns_with_the_name_of_the_file() {
+fn without_save_rdb_each_save_warns_with_the_name_of_the_file() {
     let site = old_site();
     let mut node = start(&site, "");
     let warnings = |node: &Node| node.output().matches("dump.rdb is not written").count();
@@ -62,7 +62,7 @@ fn without_the_setting_each_save_warns_with_the_name_of_the_file() {
 }
 
 #[test]
-fn with_the_setting_each_kind_of_save_writes_the_file_that_config_get_names() {
+fn with_save_rdb_each_kind_of_save_writes_the_file_that_config_get_names() {
     let site = old_site();
     let mut node = start(&site, SAVES);
     assert!(

@@ -30,7 +30,7 @@ enum Stage {
     End,
 }
 
-/// Holds one node, and the pending entries of one group.
+/// Reads a stream. Buffers only one node, and the pending entries of one group.
 #[derive(Debug)]
 pub(in crate::rdb) struct Decoder {
     version: u8,
@@ -43,7 +43,7 @@ pub(in crate::rdb) struct Decoder {
     consumers: u64,
     group: Vec<u8>,
     consumer: Vec<u8>,
-    /// The time and the number of deliveries of each.
+    /// The delivery time and delivery count of each pending entry.
     pending: BTreeMap<StreamId, (u64, u64)>,
     /// The length of something that was too long, and is left out.
     pub skipped_len: Option<u64>,
@@ -56,7 +56,7 @@ struct Node {
     id: StreamId,
     packed: Packed,
     names: Vec<Vec<u8>>,
-    /// Entries, deleted ones too.
+    /// The number of unread entries, including deleted ones.
     left: i64,
     word: Vec<u8>,
     /// The names and values of the current entry, one behind the other, and where each ends.
@@ -181,7 +181,7 @@ impl Decoder {
         Ok(None)
     }
 
-    /// Reads on. If that has completed a record, returns the length of its name.
+    /// Reads the next part of the stream. If that completes a record, returns the length of its name.
     fn step(&mut self, input: &mut impl Read) -> io::Result<Option<usize>> {
         let record = match self.stage {
             Stage::Nodes(_) if let Some(node) = &mut self.node => {

@@ -47,7 +47,7 @@ struct Node {
 struct Group {
     last_id: StreamId,
     entries_read: Option<u64>,
-    /// The time and the number of deliveries of each.
+    /// The delivery time and delivery count of each pending entry.
     pending: BTreeMap<StreamId, (u64, u64)>,
     consumers: BTreeMap<Vec<u8>, Consumer>,
 }
@@ -61,7 +61,7 @@ struct Consumer {
 
 #[derive(Debug, Default)]
 pub(in crate::rdb) struct Encoder {
-    /// The number of nodes, which precedes them.
+    /// The number of nodes, which is written before the first node.
     pub nodes: u64,
     /// Whether to write [`OLD_KIND`](super::OLD_KIND).
     pub is_old: bool,

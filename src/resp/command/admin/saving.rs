@@ -71,7 +71,7 @@ pub fn bgrewriteaof<'a>(
     })
 }
 
-/// `None` if this server writes no dump file.
+/// Begins to write the dump file. `None` if this server writes none.
 fn begin_dump(shared: &Shared) -> Result<Option<impl Future<Output = Result<()>> + use<>>, Fail> {
     match shared.dump_saves() {
         Some(saves) if saves.running > 0 => Err(IN_PROGRESS),
