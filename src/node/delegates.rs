@@ -120,8 +120,9 @@ impl Node {
     }
 
     /// How old the data of this node can be: the time since it was last up to date with its primary. `None` on a primary. If it
-    /// has not heard from its primary since the start, this is the age of its last change. [`AGE_UNKNOWN`] without data, and if it
-    /// does not follow its primary, which may have changed anything since their histories parted.
+    /// has not heard from its primary since the start, this is the age of its last change. It is
+    /// [`AGE_UNKNOWN`](super::replication::AGE_UNKNOWN) without data, and if this node does not follow its primary, which may have
+    /// changed anything since their histories parted.
     pub fn staleness(&self) -> Option<Duration> {
         self.log.staleness()
     }
