@@ -64,7 +64,6 @@ pub struct ClusterState {
     is_awaited: AtomicBool,
     /// The old set of a move has frozen its slots, and this set will have them in a moment.
     is_receiving: AtomicBool,
-    throttle: Throttle,
     /// A flush waits for the end of a move.
     wishes_to_flush: AtomicBool,
     /// Nodes of other sets that could not be reached, and when.
@@ -326,7 +325,7 @@ impl Topology {
 
     /// The throttle that every client write passes first.
     pub fn throttle(&self) -> &Throttle {
-        &self.cluster.throttle
+        &self.throttle
     }
 
     /// Asks for the moves of this set to be cancelled, because moving keys would survive a flush.

@@ -11,7 +11,7 @@ pub(crate) mod zone_state;
 
 use std::{sync::Arc, time::Duration};
 
-use self::{cluster::ClusterState, greeting::Greeting, zone_state::Zones};
+use self::{cluster::ClusterState, greeting::Greeting, throttle::Throttle, zone_state::Zones};
 use crate::{
     node::{
         configuration::ConfigStore,
@@ -28,6 +28,7 @@ pub(crate) struct Topology {
     pub(super) log: Arc<ReplicatedLog>,
     pub(super) config: Arc<ConfigStore>,
     cluster: ClusterState,
+    throttle: Throttle,
     zones: Zones,
     greeting: Greeting,
     pub survey: Survey,
@@ -46,6 +47,7 @@ impl Topology {
             log: config.log.clone(),
             config: config.clone(),
             cluster: Default::default(),
+            throttle: Default::default(),
             zones: Default::default(),
             greeting: Default::default(),
             survey: Default::default(),
