@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use crate::node::configuration::users::{
-    DEFAULT_USER, Definitions, User, UserMap, Users, fingerprints, json_len,
+    DEFAULT_USER, Definitions, User, UserMap, Users, all_fingerprints, fingerprints, json_len,
 };
 
 /// The most passwords that a node remembers.
@@ -290,16 +290,14 @@ impl OwnUsers {
 
     /// Remembers the stored passwords. Those of its own settings are left out, so that an operator can go back to them.
     pub fn observe(&mut self, stored: &Users) {
-        let of = |users: &UserMap| {
-            Vec::from_iter(users.iter().flat_map(|(name, user)| fingerprints(name, Some(user))))
-        };
-        let (mut known, seen) = (HashSet::<_>::from_iter(of(&self.record.applied)), &mut self.record.seen);
-        seen.extend(of(&stored.all));
+        let (mut known, seen) =
+            (HashSet::<_>::from_iter(all_fingerprints(&self.record.applied)), &mut self.record.seen);
+        seen.extend(all_fingerprints(&stored.all));
         seen.retain(|password| known.insert(password.clone()));
         seen.drain(..seen.len().saturating_sub(SEEN_MAX));
         // A skipped edit counts as applied too, but its password was never in effect.
-        let (in_effect, own) = (HashSet::<_>::from_iter(of(&stored.all)), &mut self.record.own);
-        own.extend(of(&self.record.applied).into_iter().filter(|password| in_effect.contains(password)));
+        let (in_effect, own) = (HashSet::<_>::from_iter(all_fingerprints(&stored.all)), &mut self.record.own);
+        own.extend(all_fingerprints(&self.record.applied).filter(|password| in_effect.contains(password)));
         let mut known = HashSet::new();
         own.retain(|password| known.insert(password.clone()));
         own.drain(..own.len().saturating_sub(SEEN_MAX));

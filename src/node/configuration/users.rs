@@ -120,6 +120,11 @@ pub(crate) fn fingerprints(name: &str, user: Option<&User>) -> impl Iterator<Ite
     hashes.chain(nopass).map(move |hash| hex_hash(format!("{name} {hash}").as_bytes())[..16].to_owned())
 }
 
+/// The [`fingerprints`] of all these users.
+pub(crate) fn all_fingerprints(users: &UserMap) -> impl Iterator<Item = String> {
+    users.iter().flat_map(|(name, user)| fingerprints(name, Some(user)))
+}
+
 /// The bytes that a value takes in the configuration.
 pub(crate) fn json_len(value: &impl Serialize) -> usize {
     serde_json::to_vec(value).expect("texts and numbers are valid JSON").len()
@@ -167,11 +172,8 @@ impl Users {
 
     /// Extends the revoked passwords of `before` with those that these users no longer have.
     pub fn note_revoked(&mut self, before: &Users) {
-        let of = |users: &Users| {
-            Vec::from_iter(users.all.iter().flat_map(|(name, user)| fingerprints(name, Some(user))))
-        };
-        let current = HashSet::<_>::from_iter(of(self));
-        self.revoked = [before.revoked.clone(), of(before)].concat();
+        let current = HashSet::<_>::from_iter(all_fingerprints(&self.all));
+        self.revoked = before.revoked.iter().cloned().chain(all_fingerprints(&before.all)).collect();
         self.revoked.retain(|password| !current.contains(password));
         self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_MAX));
     }
