@@ -13,7 +13,7 @@
 //! neither set, or keep writes of the old set and lose earlier ones.
 //!
 //! If a step fails, or this primary dies, the move is cancelled unless it was completed, and the old set serves the slots again.
-//! The same happens after 20 s without progress: this set watches the steps before the copy, and the old set the others.
+//! A move is also cancelled after 20 s without progress. This set times the steps before the copy, and the old set times the rest.
 //! Every attempt begins at step 0, also if this set has evicted the copy of a collection whose edits arrive.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

@@ -34,7 +34,7 @@ pub(super) enum Outcome {
 pub(super) struct Requested {
     #[serde(flatten)]
     change: Values,
-    /// Who requested the change. Releases up to 0.2.0 omit and ignore this field.
+    /// The client that requested the change. Releases up to 0.2.0 omit and ignore this field.
     by: Option<Caller>,
 }
 

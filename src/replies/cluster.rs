@@ -165,7 +165,7 @@ pub(crate) struct Recovery {
     pub sets: Vec<SetReport>,
 }
 
-/// What a recovery keeps of one set.
+/// The data of one set that a recovery keeps.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SetReport {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ReplicatedLog, Replication};
 use crate::node::{
-    report::{Status, operations::Operation, set_state::SetState},
+    report::{Check, Status, operations::Operation, set_state::SetState},
     time::skew::Skew,
 };
 
@@ -89,7 +89,7 @@ impl ReplicatedLog {
 
 impl SetView {
     /// The health checks of a member.
-    pub(in crate::node) fn checks(&self) -> Vec<(&'static str, Status, String)> {
+    pub(in crate::node) fn checks(&self) -> Vec<Check> {
         let Some(members) = &self.members else { return vec![] };
         let writes = match (&self.trouble, &self.unready) {
             (Some(Trouble { why, .. }), _) | (None, Some(why)) => (Status::Warn, why.clone()),

@@ -12,6 +12,7 @@ use super::{
     sizing::Sizing,
 };
 use crate::placement::zone_policy::ZoneState;
+
 /// The minimum durability of an acknowledged write, the weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

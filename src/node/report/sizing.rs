@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::{Finding, Severity};
 use crate::placement::autoscale::{Advice, Load};
+
 /// The load and the advice that a primary reports to its followers and to the other sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

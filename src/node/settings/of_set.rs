@@ -18,6 +18,7 @@ use crate::{
     },
     sync::MutexGuard,
 };
+
 /// The primary's answer to a change.
 pub(crate) type Changed<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 

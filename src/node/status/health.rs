@@ -155,7 +155,7 @@ pub struct Readiness {
 
 fn readiness(health: Health, follows: bool) -> Readiness {
     let mut refusal = None;
-    let mut judge = |(name, status, text): (&'static str, Status, String)| {
+    let mut judge = |(name, status, text): Check| {
         let why = match name {
             "primary" | "cluster" | "detached" => Code::Behind,
             "serving" => Code::ShuttingDown,
@@ -173,7 +173,7 @@ fn readiness(health: Health, follows: bool) -> Readiness {
 }
 
 /// The result of scrubbing.
-fn scrub(stats: &ScrubStats) -> (&'static str, Status, String) {
+fn scrub(stats: &ScrubStats) -> Check {
     let (status, said) = match &stats.last_damage {
         None => (Status::Ok, "no damage found".to_owned()),
         Some(damage) if stats.is_damaged() => (

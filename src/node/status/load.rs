@@ -10,6 +10,7 @@ use emberkeep_storage::{Cursor, Eviction, Key, Prediction};
 
 use super::HealthMonitor;
 use crate::placement::autoscale::{Curve, Fill, Load};
+
 /// With fewer sampled reads, a prediction is wrong by more than a point.
 const SAMPLES_MIN: u64 = 2000;
 /// A prediction looks back at most this far for samples.

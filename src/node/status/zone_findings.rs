@@ -7,6 +7,7 @@ use crate::{
     node::report::finding::{Finding, Severity::Warn},
     placement::{FIRST, zone_policy::ZoneState},
 };
+
 impl HealthMonitor {
     /// The zones of all sets by their numbers. Empty for a set that has not answered.
     pub fn zones_of_sets(&self) -> BTreeMap<u16, ZoneState> {

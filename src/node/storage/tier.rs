@@ -3,6 +3,7 @@
 use emberkeep_storage::{Stats, TierStats};
 
 use super::Storage;
+
 impl Storage {
     /// `None` without a tier.
     pub fn tier_stats(&self) -> Option<TierStats> {

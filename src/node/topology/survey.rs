@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Topology;
 use crate::node::report::set_state::SetState;
+
 /// How long a status waits for the first answer of a set.
 const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
 

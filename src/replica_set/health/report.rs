@@ -305,7 +305,7 @@ impl Reports {
         })
     }
 
-    /// What this member has seen of the others, for its own report.
+    /// This member's observations of the other members, for its own report.
     pub fn seen(&self) -> BTreeMap<u64, Seen> {
         let seen = |(id, answered): (u64, Answered)| {
             let (run, age_ms) = (answered.report?.run, answered.asked_at.elapsed().as_millis() as u64);
