@@ -16,7 +16,7 @@ use super::exit::Failed;
 use crate::{
     config::units::parse_span,
     node::error::{Code, Error},
-    tool::bench::{self, Failure, Load, Progress, Report, Subject, Target},
+    tool::bench::{self, Contents, Failure, Load, Progress, Report, Subject, Target, ValueKind},
 };
 
 const SPAN: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ const INCOMPLETE: u8 = 1;
 
 pub(super) const ABOUT: &str = "\
 Sends requests to a server over HTTP or RESP, and reports throughput and latency percentiles. Every request counts; \
-failed ones are counted by kind. Values are random bytes, so they do not compress.
+failed ones are counted by kind.
 
 Without --rate each connection sends its next request when it has a reply. With --rate requests are due at fixed times, \
 and a latency counts from the due time, even if a slow server delays the request.
@@ -38,6 +38,7 @@ Examples:
   emberkeep bench                                         127.0.0.1:8080 over HTTP
   emberkeep bench -url redis://localhost:6379 --pipeline 16 -read 0
   emberkeep bench --fill -read 1 --rate 20000 --svg latency.svg
+  emberkeep bench --fill --values json -size 10KiB -keys 10000 --zipf 0.99
   emberkeep bench --compare redis://localhost:6380 -url redis://localhost:6379
 
 Exit codes:
@@ -71,6 +72,12 @@ pub(super) struct BenchFlags {
     /// Size of each value, such as 1KiB; a bare number is bytes
     #[arg(long, value_name = "SIZE", default_value = "100", value_parser = parse_size)]
     size: usize,
+    /// Contents of the values: random bytes do not compress, base64 shrinks by a quarter, and 10KiB of JSON to a fifth
+    #[arg(long, value_name = "KIND", value_enum, default_value_t)]
+    values: ValueKind,
+    /// Selects the sequence of requests; runs with the same seed draw the same keys
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    seed: u32,
     /// Share of the requests that read, from 0 to 1; the others write
     #[arg(long, value_name = "SHARE", default_value = "0.8", value_parser = parse_share)]
     read: f64,
@@ -109,7 +116,10 @@ pub(super) fn run(flags: BenchFlags) -> Result<ExitCode, Failed> {
     let bar = Bar { terminal: io::stderr().is_terminal() };
     let measured = flags.measure(&flags.url.clone().map_or_else(super::url::default, Ok)?, &load, &bar);
     bar.end();
-    let Measured { reports, text, json } = measured.map_err(failed)?;
+    let Measured { reports, mut text, mut json } = measured.map_err(failed)?;
+    json["values"] = flags.values.name().into();
+    json["seed"] = flags.seed.into();
+    text += &format!("{} values, seed {}\n", flags.values.name(), flags.seed);
     if let Some(path) = &flags.svg {
         write_picture(path, &bench::latencies(&reports))?;
     }
@@ -149,13 +159,14 @@ impl BenchFlags {
 
     fn measure(&self, url: &Target, load: &Load, bar: &Bar) -> Result<Measured, Failure> {
         let show = |progress: Progress| bar.show(progress);
+        let contents = Contents { values: self.values, seed: self.seed };
         let Some(other) = &self.compare else {
             let subject = Subject::ask(url)?;
-            let tally = bench::run(url, load, &show)?;
+            let tally = bench::run_with(url, load, contents, &show)?;
             let report = Report { subject, load: load.clone(), tally };
             return Ok(Measured { text: report.text(), json: report.json(), reports: vec![report] });
         };
-        let both = bench::compare([url, other], load, &show)?;
+        let both = bench::compare_with([url, other], load, contents, &show)?;
         Ok(Measured { text: both.text(), json: both.json(), reports: both.reports.into() })
     }
 }
@@ -330,6 +341,7 @@ mod tests {
             (["-keys", "0"], "1..=999999999999"),
             (["-size", "1GiB"], "512MiB"),
             (["-size", "large"], "64KiB"),
+            (["--values", "xml"], "random, base64, json"),
             (["-read", "80"], "from 0 (only writes) to 1"),
             (["-read", "NaN"], "from 0 (only writes) to 1"),
             (["--rate", "0"], "requests per second"),

@@ -45,6 +45,30 @@ fn a_run_over_resp_in_pipelines_is_answered_by_the_real_server_too() {
 }
 
 #[test]
+fn the_fill_and_the_load_write_values_of_the_chosen_kind() {
+    let server = Node::start(&["--fsync", "never"]);
+    for (len, flags) in [(2000, "--fill -read 1"), (3000, "-read 0")] {
+        let flags = format!("--values json -size {len} -keys 1 -c 1 --requests 1 --json {flags}");
+        assert_eq!(bench(&server.redis_url(), &flags).is(0, &[]).json()["values"], "json");
+        let stored = server.request("GET", "/v1/keys/key:000000000000", b"").body;
+        assert_eq!(stored.len(), len);
+        assert!(serde_json::from_slice::<serde_json::Value>(&stored).unwrap().is_object());
+    }
+}
+
+#[test]
+fn the_seed_selects_the_keys() {
+    let server = Node::start(&["--fsync", "never"]);
+    let run = |flags: &str| {
+        let flags = format!("-keys 1000000000 -c 1 --requests 10 --json {flags}");
+        bench(&server.redis_url(), &flags).is(0, &[]).json()
+    };
+    run("-read 0 --seed 1");
+    assert_eq!(run("-read 1 --seed 1")["reads"]["found"], 10);
+    assert_eq!(run("-read 1 --seed 2")["reads"]["found"], 0);
+}
+
+#[test]
 fn a_run_over_resp_counts_refusals_by_kind_and_ends_with_1() {
     let server = Scripted::serve("always", |n, command| match command {
         "SET" if n % 10 == 9 => b"-OOM command not allowed\r\n".to_vec(),

@@ -3,9 +3,6 @@
 use super::{Load, zipf::Zipf};
 use crate::tool::crash_test::random::Random;
 
-/// Values are slices of one pool of random bytes, which is this many bytes longer than a value.
-const POOL_SPARE: usize = 64 << 10;
-
 /// A request that has not been written yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
@@ -50,31 +47,6 @@ impl Draw {
 /// A number in `0.0..1.0`.
 fn uniform(random: &mut Random) -> f64 {
     (random.next() >> 11) as f64 / (1u64 << 53) as f64
-}
-
-/// Values that do not compress, without new random bytes for each.
-#[derive(Debug)]
-pub(super) struct Values {
-    pool: Vec<u8>,
-    value_len: usize,
-}
-
-impl Values {
-    pub(super) fn new(value_len: usize, mut random: Random) -> Values {
-        let mut pool = vec![0; value_len + POOL_SPARE];
-        for chunk in pool.chunks_mut(8) {
-            let bytes = random.next().to_le_bytes();
-            chunk.copy_from_slice(&bytes[..chunk.len()]);
-        }
-        Values { pool, value_len }
-    }
-
-    /// A value for this key.
-    pub(super) fn of(&self, key: u64) -> &[u8] {
-        // Without the hash, neighbouring keys would get almost the same bytes.
-        let at = (key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 48) as usize;
-        &self.pool[at..at + self.value_len]
-    }
 }
 
 #[cfg(test)]
@@ -125,17 +97,5 @@ pub(super) mod tests {
         let mut draw = Draw::Fill { next: 2, step: 3 };
         let keys: Vec<Request> = (0..3).map(|_| draw.request()).collect();
         assert_eq!(keys, [2, 5, 8].map(|key| Request { is_read: false, key }));
-    }
-
-    #[test]
-    fn values_have_the_length_asked_for_and_use_every_byte_alike() {
-        let values = Values::new(1000, Random::new(1));
-        let mut seen = [0u32; 256];
-        for key in 0..256 {
-            assert_eq!(values.of(key).len(), 1000);
-            values.of(key).iter().for_each(|&byte| seen[usize::from(byte)] += 1);
-        }
-        assert!(seen.iter().all(|&count| (500..1500).contains(&count)), "{seen:?}");
-        assert_eq!(Values::new(0, Random::new(1)).of(7), b"");
     }
 }

@@ -13,6 +13,7 @@
 //! | `target`, `subject` | an address; the server behind it, and how durable its writes are |
 //! | `wire` | encodes requests, decodes replies |
 //! | `draw`, `zipf`, `key` | which request comes next |
+//! | `values`, `json` | the values that are written |
 //! | `worker`, `connection`, `events` | a thread's loop, one connection, waiting |
 //! | `tally` | the counts |
 //! | `report`, `compare`, `chart` | text and JSON, a table of two servers, a chart |
@@ -26,6 +27,7 @@ mod compare;
 mod connection;
 mod draw;
 mod events;
+mod json;
 mod key;
 mod report;
 mod route;
@@ -33,6 +35,7 @@ mod run;
 mod subject;
 mod tally;
 mod target;
+mod values;
 mod wire;
 mod worker;
 mod zipf;
@@ -49,6 +52,7 @@ pub use self::{
     tally::Tally,
     target::{Protocol, Target},
 };
+pub(crate) use self::{compare::compare_with, run::run_with, values::ValueKind};
 
 /// The requests, the connections that send them, and for how long.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,7 +72,7 @@ pub struct Load {
     /// The exponent `theta` of a Zipf distribution: key `i` is requested `1 / (i + 1)^theta` times as often as the
     /// first. `None`: all keys equally.
     pub zipf: Option<f64>,
-    /// Bytes of a value. They are random, so that they do not compress.
+    /// Bytes of a value. By default they are random, so that they do not compress.
     pub value_len: usize,
     /// Share of the requests that read, from 0 to 1; the others write.
     pub read_share: f64,
@@ -80,6 +84,14 @@ pub struct Load {
     pub ttl: Option<Duration>,
     /// Stores every key once before anything is measured.
     pub fill: bool,
+}
+
+/// The contents of the requests. Separate from [`Load`], whose fields are a released interface.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Contents {
+    pub(crate) values: ValueKind,
+    /// Selects the sequence of requests. The value of a key does not depend on it.
+    pub(crate) seed: u32,
 }
 
 /// Why there is no result.

@@ -12,9 +12,10 @@ use emberkeep_client::{
 
 use super::{
     Load,
-    draw::{Request, Values},
+    draw::Request,
     key::{KEY_LEN, key},
     target::{Protocol, Target},
+    values::Values,
 };
 use crate::tool;
 
@@ -154,13 +155,16 @@ fn of_item(item: Item<'_>, is_read: bool) -> Answer {
 mod tests {
     use std::time::Duration;
 
-    use super::{super::draw::tests::load, *};
+    use super::{
+        super::{ValueKind, draw::tests::load},
+        *,
+    };
     use crate::tool::crash_test::random::Random;
 
     fn staged(address: &str, ttl: Option<Duration>, is_read: bool) -> String {
         let load = Load { value_len: 3, ttl, ..load() };
         let target: Target = address.parse().unwrap();
-        let values = Values::new(3, Random::new(1));
+        let values = Values::new(ValueKind::Random, 3, Random::new(1));
         let mut out = Vec::new();
         Wire::new(&target, &load).stage(&mut out, Request { is_read, key: 7 }, &values);
         let value = values.of(7);

@@ -8,10 +8,11 @@ use std::{
 
 use super::{
     connection::{Connection, Waiting},
-    draw::{Draw, Values},
+    draw::Draw,
     events::Events,
     route::Route,
     tally::Tally,
+    values::Values,
     wire::{Answer, Wire},
 };
 
