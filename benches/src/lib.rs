@@ -4,11 +4,9 @@ pub mod peer;
 pub mod profile;
 pub mod report;
 
-// Files of the server. A dependency on its crate would link every benchmark again after each edit.
+// A file of the server. A dependency on its crate would link every benchmark again after each edit.
 #[path = "../../src/tool/bench/key.rs"]
 mod key;
-#[path = "../../src/tool/svg.rs"]
-pub mod svg;
 
 use std::{path::Path, sync::Arc};
 

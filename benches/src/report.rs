@@ -35,11 +35,6 @@ impl Flags {
         }
     }
 
-    /// Whether a switch was given.
-    pub fn switch(&mut self, name: &str) -> bool {
-        self.given.remove(name).is_some()
-    }
-
     /// Whether `--markdown` was given; all other flags have been taken. Only release builds accept it.
     pub fn markdown(mut self) -> bool {
         let markdown = self.given.remove("markdown").is_some();

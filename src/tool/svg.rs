@@ -1,7 +1,5 @@
 //! Charts of measurements as SVG: text, rectangles and lines, readable on light and dark pages.
 //!
-//! The package `benches` compiles this file too, so it imports nothing of the crate.
-//!
 //! Not here: the measurements, and writing files.
 
 use std::fmt::Write;

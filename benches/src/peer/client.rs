@@ -86,7 +86,7 @@ impl Client {
     /// Writes a SET into the buffer; [`send`](Self::send) sends what is there.
     pub fn stage_set(&mut self, key: &[u8], value: &[u8]) {
         match self.kind {
-            Kind::Redis | Kind::Valkey => write_command(&mut self.buffer, &[b"SET", key, value]),
+            Kind::Redis => write_command(&mut self.buffer, &[b"SET", key, value]),
             Kind::Emberkeep => self.stage_request("PUT", &target(key), value),
         }
     }
@@ -94,7 +94,7 @@ impl Client {
     /// Writes a GET into the buffer.
     pub fn stage_get(&mut self, key: &[u8]) {
         match self.kind {
-            Kind::Redis | Kind::Valkey => write_command(&mut self.buffer, &[b"GET", key]),
+            Kind::Redis => write_command(&mut self.buffer, &[b"GET", key]),
             Kind::Emberkeep => self.stage_request("GET", &target(key), b""),
         }
     }
@@ -118,7 +118,7 @@ impl Client {
     /// If the connection is gone.
     pub fn reply(&mut self) -> Option<Vec<u8>> {
         match self.kind {
-            Kind::Redis | Kind::Valkey => match self.connection.value().expect("the server answers") {
+            Kind::Redis => match self.connection.value().expect("the server answers") {
                 Value::Simple(text) => Some(text.into_bytes()),
                 Value::Int(number) => Some(number.to_string().into_bytes()),
                 Value::Bulk(bytes) => Some(bytes),

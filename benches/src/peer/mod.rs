@@ -6,10 +6,9 @@
 //! It panics if a server cannot be started or does not answer: there is nothing to measure then.
 
 mod client;
-pub mod nodes;
 mod server;
 
 pub use self::{
     client::Client,
-    server::{Kind, Server, emberkeep, is_there, program},
+    server::{Kind, Server, emberkeep, is_there},
 };

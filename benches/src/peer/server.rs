@@ -13,9 +13,6 @@ use std::{
 use super::Client;
 use crate::profile;
 
-/// The unit of CPU times in `/proc`, on every Linux.
-const TICK_MS: u64 = 10;
-
 /// The program of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -23,8 +20,6 @@ pub enum Kind {
     Emberkeep,
     /// `redis-server` of the system.
     Redis,
-    /// `valkey-server` of the system, which speaks and behaves as redis does.
-    Valkey,
 }
 
 /// A running server. Killed when dropped; its directory stays.
@@ -49,44 +44,17 @@ impl Server {
     /// If it cannot be started; the message says what is missing.
     pub fn start(kind: Kind, dir: &Path, flags: &[&str]) -> Server {
         let program = program(kind).unwrap_or_else(|missing| panic!("{missing}"));
-        Server::start_program(kind, &program, dir, flags)
-    }
-
-    /// Like [`start`](Server::start), with the program at another path.
-    ///
-    /// # Panics
-    /// As [`start`](Server::start).
-    pub fn start_program(kind: Kind, program: &Path, dir: &Path, flags: &[&str]) -> Server {
         let mut command = Command::new(program);
         command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::null());
         match kind {
             Kind::Emberkeep => start_emberkeep(command, dir, flags),
-            Kind::Redis | Kind::Valkey => start_redis(kind, command, dir, flags),
+            Kind::Redis => start_redis(kind, command, dir, flags),
         }
-    }
-
-    /// Which program it is.
-    pub fn kind(&self) -> Kind {
-        self.kind
     }
 
     /// Its port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
-    }
-
-    /// Its port for Redis commands.
-    pub fn resp_port(&self) -> Option<u16> {
-        self.resp_port
-    }
-
-    /// CPU time that it has used, all threads together, in user and system.
-    pub fn cpu(&self) -> Duration {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
-        // The name of the process may contain anything, and ends at the last bracket. Fields 3, 4, ... follow.
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks = |at: usize| fields.get(at - 3).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-        Duration::from_millis((ticks(14) + ticks(15)) * TICK_MS)
     }
 
     /// A new connection.
@@ -172,10 +140,9 @@ fn start_redis(kind: Kind, mut command: Command, dir: &Path, flags: &[&str]) -> 
 ///
 /// # Errors
 /// Which one is missing, and how to get it.
-pub fn program(kind: Kind) -> Result<PathBuf, String> {
+fn program(kind: Kind) -> Result<PathBuf, String> {
     match kind {
         Kind::Redis => return installed("redis-server"),
-        Kind::Valkey => return installed("valkey-server"),
         Kind::Emberkeep => {}
     }
     let path = profile::server();
@@ -189,7 +156,7 @@ fn installed(name: &str) -> Result<PathBuf, String> {
     let found = std::env::var_os("PATH").and_then(|paths| {
         std::env::split_paths(&paths).map(|dir| dir.join(name)).find(|path| path.is_file())
     });
-    found.ok_or(format!("{name} is missing: apt-get install {name}, or for valkey see benches/valkey.sh"))
+    found.ok_or(format!("{name} is missing: apt-get install {name}"))
 }
 
 /// The program itself, to call it in another way than as a server.

@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_micros(500);
 pub fn prepare(kind: Kind, dir: &Path, data: Data) {
     match kind {
         Kind::Emberkeep => fill(dir, data),
-        Kind::Redis | Kind::Valkey => prepare_redis(kind, dir, data),
+        Kind::Redis => prepare_redis(kind, dir, data),
     }
 }
 
@@ -42,7 +42,7 @@ pub fn first_answer(kind: Kind, dir: &Path, data: Data) -> Duration {
     let begun = Instant::now();
     let server = match kind {
         Kind::Emberkeep => Server::start(kind, dir, &[]),
-        Kind::Redis | Kind::Valkey => Server::start(kind, dir, &redis_flags(data)),
+        Kind::Redis => Server::start(kind, dir, &redis_flags(data)),
     };
     loop {
         let answered = Client::try_connect(kind, server.port()).is_some_and(|mut c| c.has(&key, &value));
