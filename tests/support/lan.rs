@@ -7,15 +7,16 @@
 //! nothing is left behind, however a test ends.
 
 use std::{
+    fs,
     net::SocketAddr,
-    path::Path,
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU8, Ordering},
+    thread,
 };
 
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
-use super::wait::eventually;
+use super::{process::Run, wait::wait_for};
 
 /// Tests run at the same time, each on a network of its own.
 static LANS: AtomicU8 = AtomicU8::new(1);
@@ -145,7 +146,7 @@ impl Host {
 pub struct Delay {
     names: Vec<String>,
     lan: u8,
-    programs: [Child; 2],
+    programs: [Program; 2],
     _dir: TempDir,
 }
 
@@ -154,7 +155,10 @@ impl Drop for Delay {
         self.names.iter().for_each(|name| run(&format!("ip link set {name} master lan{}", self.lan)));
         let name = &self.names[0];
         for program in &mut self.programs {
-            program.kill().and_then(|()| program.wait()).unwrap();
+            if thread::panicking() {
+                eprintln!("{}", program.report());
+            }
+            program.child.kill().and_then(|()| program.child.wait()).unwrap();
         }
         ["i", "o", "b"].into_iter().for_each(|kind| run(&format!("ip link delete {kind}{name}")));
     }
@@ -185,26 +189,56 @@ pub fn behind_link(hosts: &[&Host], options: &[&str]) -> Delay {
         run(&command);
     }
     let socket = dir.path().join("hub").display().to_string();
-    // Both end when their input does.
-    let start = |program: &str, arguments: &[&str]| {
-        Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap()
-    };
-    let hub = start("vde_switch", &["--hub", "--tap", &format!("i{name}"), "--sock", &socket]);
-    eventually(|| Path::new(&socket).join("ctl").exists());
-    let filter = start("wirefilter", &[&["-v", &format!("{socket}:tap://o{name}")], options].concat());
-    let is_open = || Command::new("ip").args(["link", "show", &format!("o{name}")]).output().unwrap().stdout;
-    eventually(|| String::from_utf8_lossy(&is_open()).contains("LOWER_UP"));
+    let mut hub = Program::start("vde_switch", &["--hub", "--tap", &format!("i{name}"), "--sock", &socket]);
+    // The hub's socket exists before it listens, and `wirefilter` exits if it is refused. The hub opens its tap after it listens.
+    wait_for_tap(&format!("i{name}"), &mut [&mut hub]);
+    let mut filter =
+        Program::start("wirefilter", &[&["-v", &format!("{socket}:tap://o{name}")], options].concat());
+    wait_for_tap(&format!("o{name}"), &mut [&mut filter, &mut hub]);
     hosts.iter().for_each(|host| run(&format!("ip link set {} master b{name}", host.name)));
     Delay {
         names: hosts.iter().map(|host| host.name.clone()).collect(),
         lan,
         programs: [filter, hub],
         _dir: dir,
+    }
+}
+
+/// Waits until one of the programs has opened this tap. Fails at once if any of them has ended.
+#[track_caller]
+fn wait_for_tap(tap: &str, programs: &mut [&mut Program]) {
+    wait_for(&format!("the tap {tap}"), || {
+        let link = Run::of(Command::new("ip").args(["link", "show", tap])).text();
+        let all_run = programs.iter_mut().all(|program| program.child.try_wait().unwrap().is_none());
+        let reports: String = programs.iter_mut().map(|program| program.report()).collect();
+        assert!(all_run, "a program of the link has ended: {link}{reports}");
+        if link.contains("LOWER_UP") { Ok(()) } else { Err(link + &reports) }
+    });
+}
+
+/// A program that carries the packets of a link. It ends when its input is closed, so also when it is dropped.
+struct Program {
+    name: &'static str,
+    child: Child,
+    stderr: NamedTempFile,
+}
+
+impl Program {
+    fn start(name: &'static str, arguments: &[&str]) -> Program {
+        let stderr = NamedTempFile::new().unwrap();
+        let child = Command::new(name)
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(stderr.reopen().unwrap())
+            .spawn()
+            .unwrap_or_else(|error| panic!("cannot start {name}: {error}"));
+        Program { name, child, stderr }
+    }
+
+    /// Returns its exit status and its error output so far.
+    fn report(&mut self) -> String {
+        let status = self.child.try_wait().unwrap().map_or("running".to_owned(), |status| status.to_string());
+        format!("--- {} ({status})\n{}", self.name, String::from_utf8_lossy(&fs::read(&self.stderr).unwrap()))
     }
 }
