@@ -6,8 +6,8 @@
 //! `parking_lot` has this interface, but it decides whether an unlock is fair by the address of the lock. Addresses differ between
 //! processes, so a seed would no longer repeat a run of the simulation.
 
+pub(crate) use std::sync::MutexGuard;
 use std::sync::{self, PoisonError, TryLockError};
-pub(crate) use std::sync::{MutexGuard, RwLockReadGuard};
 
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T: ?Sized>(sync::Mutex<T>);
@@ -41,7 +41,7 @@ impl<T: ?Sized> Mutex<T> {
 pub(crate) struct RwLock<T>(sync::RwLock<T>);
 
 impl<T> RwLock<T> {
-    pub fn read(&self) -> RwLockReadGuard<'_, T> {
+    pub fn read(&self) -> sync::RwLockReadGuard<'_, T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -15,7 +15,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 /// Older hints are ignored.
 pub(super) const HINT_MAX: Duration = Duration::from_secs(20);
@@ -73,20 +73,16 @@ impl Hints {
         }
     }
 
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock()
-    }
-
     /// The hints that are not outdated.
     pub fn list(&self) -> Vec<Hint> {
-        let mut heard = self.heard();
+        let mut heard = self.heard.lock();
         heard.hints.retain(|_, (_, at)| at.elapsed() < HINT_MAX);
         heard.hints.values().map(|(hint, _)| hint.clone()).collect()
     }
 
     /// Whether a node answers. `None`: this one has not heard from any other node yet.
     pub fn is_up(&self, node: &Address) -> Option<bool> {
-        let heard = self.heard();
+        let heard = self.heard.lock();
         heard.knows_others.then(|| heard.up.contains(&node.to_string()))
     }
 }

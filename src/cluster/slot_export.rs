@@ -22,17 +22,13 @@ use crate::{
         run_blocking,
     },
     placement::{FIRST, Placement},
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// A piece with a large value is given the time that it takes at this many bytes per second.
 const LINK_RATE_MIN: usize = 64 << 10;
 
 impl Cluster {
-    fn export(&self) -> MutexGuard<'_, Option<Export>> {
-        self.export.lock()
-    }
-
     /// The next entries of a move from this set.
     pub(super) async fn next_piece(&self, next: NextPiece) -> Result<Vec<u8>> {
         let NextPiece { id, begins, wants_time, wants_left } = next;
@@ -44,7 +40,7 @@ impl Cluster {
         }
         let unknown =
             || Error::new(Code::Behind, "this primary has not begun to send these entries: begin again");
-        let reader = self.export().as_ref().filter(|it| it.id == id).ok_or_else(unknown)?.reader.clone();
+        let reader = self.export.lock().as_ref().filter(|it| it.id == id).ok_or_else(unknown)?.reader.clone();
         let engine = self.node.engine().clone();
         let read = run_blocking(move || {
             let mut reader = reader.lock();
@@ -56,7 +52,7 @@ impl Cluster {
         });
         let (piece, followed, appended) = read.await?;
         let (mut export, throttle, piece_len) =
-            (self.export(), self.node.topology().throttle(), piece.entries.len());
+            (self.export.lock(), self.node.topology().throttle(), piece.entries.len());
         let export = export.as_mut().filter(|export| export.id == id).ok_or_else(unknown)?;
         let (at, admitted) = (export.begun.elapsed(), throttle.admitted());
         throttle.set_rate(export.pace.note(Sample { at, piece_len, admitted, appended, followed }));
@@ -74,7 +70,7 @@ impl Cluster {
         let (engine, chosen) = (self.node.engine().clone(), slots.clone());
         let read_out = move || engine.read_out(Arc::new(move |key| chosen.has(slot_of(key))));
         let reader = run_blocking(move || read_out().map_err(Error::from_engine)).await?;
-        let (stats, begun, mut export) = (self.node.stats(), Instant::now(), self.export());
+        let (stats, begun, mut export) = (self.node.stats(), Instant::now(), self.export.lock());
         if export.as_ref().is_none_or(|other| other.id <= id) {
             self.node.topology().throttle().begin(slots.clone());
             *export = Some(Export {
@@ -122,7 +118,7 @@ impl Cluster {
         let is_listed =
             |id| placement.as_deref().is_some_and(|now: &Placement| now.map.moves.contains_key(&id));
         let ended =
-            self.export().take_if(|export| !is_listed(export.id) || export.deadline < Instant::now())?;
+            self.export.lock().take_if(|export| !is_listed(export.id) || export.deadline < Instant::now())?;
         self.node.topology().throttle().end();
         Some(ended.id)
     }

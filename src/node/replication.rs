@@ -33,7 +33,7 @@ use super::{
     storage::Storage,
 };
 pub use crate::placement::Advertised;
-use crate::sync::{Mutex, RwLock, RwLockReadGuard};
+use crate::sync::{Mutex, RwLock};
 
 /// The replicas of this node, and its primary if it is a replica.
 #[derive(Debug)]
@@ -176,10 +176,6 @@ impl Replication {
         self.set.write().is_removed = is_removed;
     }
 
-    fn set(&self) -> RwLockReadGuard<'_, ReplicaSet> {
-        self.set.read()
-    }
-
     pub(crate) fn leader_lease(&self) -> &Arc<LeaderLease> {
         &self.leader_lease
     }
@@ -230,7 +226,7 @@ impl Replication {
 
     /// How many nodes have a write on their disks when it is confirmed, and how many there are.
     pub fn acks(&self) -> (usize, usize) {
-        match self.set().voters {
+        match self.set.read().voters {
             0 => (1, 1),
             voters => (voters / 2 + 1, voters),
         }
@@ -293,7 +289,7 @@ impl ReplicatedLog {
 
     /// The replica set that this node is in, with the primary of this moment.
     pub fn replica_set(&self) -> ReplicaSet {
-        let set = self.replication.set().clone();
+        let set = self.replication.set.read().clone();
         let primary = match self.role() {
             Role::Primary => set.members.contains_key(&set.own).then_some(set.own),
             Role::Replica => self.upstream().and_then(|upstream| {
@@ -308,7 +304,7 @@ impl ReplicatedLog {
 
     /// Whether this node was removed from its replica set.
     pub fn was_removed(&self) -> bool {
-        self.replication.set().is_removed
+        self.replication.set.read().is_removed
     }
 
     /// # Errors

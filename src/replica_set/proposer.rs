@@ -79,30 +79,26 @@ impl Proposer {
         (Proposer { state: Mutex::default(), decided: Condvar::default(), proposals, leader_lease }, proposed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// The term in which this member leads.
     pub(super) fn leads(&self) -> Option<u64> {
-        self.lock().leads
+        self.state.lock().leads
     }
 
     /// The last frame that the engine writes itself, or has written.
     pub(super) fn last_agreed(&self) -> Lsn {
-        self.lock().last_agreed
+        self.state.lock().last_agreed
     }
 
     /// This member leads: from now on the engine's groups are proposed in this term.
     pub(super) fn take(&self, term: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.leads = Some(term);
         self.leader_lease.begin();
     }
 
     /// This member no longer leads: the engine stops waiting.
     pub(super) fn leave(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.leads.take().is_some() {
             state.left_at = Some(Instant::now());
             state.pending.clear();
@@ -125,30 +121,30 @@ impl Proposer {
     /// How often further groups are proposed while one is in flight. `None` if no group is in flight, or commits are so fast
     /// that fewer, larger groups are better.
     pub(super) fn ahead_every(&self) -> Option<Duration> {
-        let state = self.lock();
+        let state = self.state.lock();
         let is_slow = !state.pending.is_empty() && state.last_took >= SLOW_COMMIT;
         is_slow.then(|| state.last_took.min(QUORUM_LAG_MAX) / GROUPS_IN_FLIGHT)
     }
 
     /// The time since this member last led.
     pub(super) fn since_leading(&self) -> Option<Duration> {
-        self.lock().left_at.map(|at| at.elapsed())
+        self.state.lock().left_at.map(|at| at.elapsed())
     }
 
     /// For how long the engine has been waiting for a quorum, and the length of its oldest group.
     pub(super) fn waiting(&self) -> Option<(Duration, usize)> {
-        self.lock().pending.front().map(|oldest| (oldest.at.elapsed(), oldest.len))
+        self.state.lock().pending.front().map(|oldest| (oldest.at.elapsed(), oldest.len))
     }
 
     /// The length of the last group that was proposed.
     pub(super) fn last_len(&self) -> usize {
-        self.lock().last_len
+        self.state.lock().last_len
     }
 
     /// Notes that this group is committed. Returns whether the engine of this member writes it itself. It does not write a group
     /// that it has given up, even one of the same term.
     pub(super) fn agreed(&self, term: u64, last: Lsn) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.leads != Some(term) {
             return false;
         }
@@ -163,7 +159,7 @@ impl Proposer {
 
     /// Notes that the ledger of this member has synced this group.
     pub(super) fn synced(&self, term: u64, last: Lsn) {
-        let state = self.lock();
+        let state = self.state.lock();
         let is_near = state.pending.front().is_some_and(|oldest| oldest.at.elapsed() < QUORUM_LAG_MAX);
         if is_near && state.wants(term, last) {
             self.leader_lease.note_stored(last);
@@ -172,7 +168,7 @@ impl Proposer {
 
     /// Whether the engine still waits for this group.
     pub(super) fn wants(&self, term: u64, last: Lsn) -> bool {
-        self.lock().wants(term, last)
+        self.state.lock().wants(term, last)
     }
 }
 
@@ -183,7 +179,7 @@ impl Agree for Proposer {
     }
 
     fn propose(&self, last: Lsn, frames: Vec<u8>) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(term) = state.leads else { return Err(unconfirmed()) };
         state.last_len = frames.len();
         state.pending.push_back(Proposal { last, at: Instant::now(), len: frames.len() });
@@ -199,13 +195,13 @@ impl Agree for Proposer {
             state.is_awaited |= is_pending;
             is_pending
         };
-        let state = self.decided.wait_while(self.lock(), is_pending);
+        let state = self.decided.wait_while(self.state.lock(), is_pending);
         // A committed group counts, even if another member leads by now.
         if last <= state.last_agreed { Ok(()) } else { Err(unconfirmed()) }
     }
 
     fn wake_when_decided(&self, last: Lsn, waker: &Waker) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.is_pending(last) {
             state.committer = Some(waker.clone());
         } else {
@@ -292,7 +288,7 @@ mod tests {
         assert_eq!(*leader_lease.stored().borrow(), Lsn::ZERO, "the entry of another leader");
         proposer.synced(7, Lsn(2));
         assert_eq!(*leader_lease.stored().borrow(), Lsn(2));
-        proposer.lock().pending[0].at -= QUORUM_LAG_MAX;
+        proposer.state.lock().pending[0].at -= QUORUM_LAG_MAX;
         proposer.synced(7, Lsn(3));
         assert_eq!(*leader_lease.stored().borrow(), Lsn(2));
 

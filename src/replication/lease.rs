@@ -13,7 +13,7 @@ use emberkeep_storage::Lsn;
 use hyper::Request;
 
 use super::peer::{NoReply, Peer};
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// How long a tool waits until the source knows that the lease has ended.
@@ -71,12 +71,12 @@ impl Lease {
 
     /// Changes the terms of the next renewal.
     pub fn change(&self, change: impl FnOnce(&mut Terms)) {
-        change(&mut lock(&self.shared).terms);
+        change(&mut self.shared.lock().terms);
     }
 
     /// A number that grows while the source prepares a snapshot. `None` if it has not reported one.
     pub fn snapshot_steps(&self) -> Option<u64> {
-        lock(&self.shared).snapshot_steps
+        self.shared.lock().snapshot_steps
     }
 
     /// Ends the lease, and blocks briefly until the source knows.
@@ -90,9 +90,9 @@ fn renew_until(dropped: &mpsc::Receiver<()>, source: &Peer, shared: &Mutex<Share
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (id, mut has_ended) = (emberkeep_client::peer::nonce(), false);
     loop {
-        let terms = Terms { has_ended, ..lock(shared).terms };
+        let terms = Terms { has_ended, ..shared.lock().terms };
         match runtime.block_on(renew(source, &id, terms)) {
-            Ok(steps) => lock(shared).snapshot_steps = steps,
+            Ok(steps) => shared.lock().snapshot_steps = steps,
             Err(why) => tracing::debug!("the lease of a copy was not renewed: {why}"),
         }
         if has_ended {
@@ -114,8 +114,4 @@ async fn renew(source: &Peer, id: &str, terms: Terms) -> Result<Option<u64>, NoR
     target.extend(numbers.iter().filter_map(|(name, number)| Some(format!("&{name}={}", (*number)?))));
     let body = source.whole(source.send(Request::post(target)).await?).await?;
     Ok(serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default()["snapshot_steps"].as_u64())
-}
-
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock()
 }

@@ -30,7 +30,7 @@ use crate::{
         error::{Code, Error, Result},
         run_blocking,
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 const NOTE: &str = ".redis-dump";
@@ -72,7 +72,7 @@ struct Running(Arc<DumpFile>);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.lock().running -= 1;
+        self.0.saves.lock().running -= 1;
     }
 }
 
@@ -82,13 +82,9 @@ impl DumpFile {
         DumpFile { path, aof, read_by, writing, saves, known, skips_stop }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Saves> {
-        self.saves.lock()
-    }
-
     /// The state of the saves; `None` if the file is never written.
     pub fn saves(&self) -> Option<Saves> {
-        self.read_by.map(|_| *self.lock())
+        self.read_by.map(|_| *self.saves.lock())
     }
 
     /// An identifier that changes when the file does.
@@ -143,7 +139,7 @@ impl DumpFile {
             );
             return None;
         };
-        self.lock().running += 1;
+        self.saves.lock().running += 1;
         let (running, node) = (Running(self.clone()), node.clone());
         Some(run_blocking(move || running.0.write(&node, read_by)))
     }
@@ -157,8 +153,8 @@ impl DumpFile {
 
     /// Saves without a request, if anything has changed. If the file is never written, warns only when one exists.
     pub async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
-        let is_due =
-            self.lock().lsn != Some(node.stats().appended) && (self.read_by.is_some() || self.path.exists());
+        let is_due = self.saves.lock().lsn != Some(node.stats().appended)
+            && (self.read_by.is_some() || self.path.exists());
         // Without a log, the file is all that a restart has.
         if is_due && self.read_by.is_some() && !node.storage().is_memory_only() && self.is_unknown(node) {
             let why = format!(
@@ -202,7 +198,7 @@ impl DumpFile {
         }
         tracing::info!("{} was saved", self.path.display());
         node.monitor().report_dump(None);
-        let mut saves = self.lock();
+        let mut saves = self.saves.lock();
         saves.has_failed = false;
         (saves.lsn, saves.ended_at) = (Some(lsn), Some(node.now().0 / 1000));
         Ok(())
@@ -210,7 +206,7 @@ impl DumpFile {
 
     fn fail(&self, node: &Node, why: String) -> Error {
         tracing::warn!("{why}");
-        self.lock().has_failed = true;
+        self.saves.lock().has_failed = true;
         node.monitor().report_dump(Some(why.clone()));
         Error::new(Code::Io, why)
     }
@@ -231,7 +227,7 @@ impl DumpFile {
         fs::rename(temporary, &self.path)?;
         self.adopt(node);
         File::open(Path::new(".").join(self.path.parent().unwrap_or(&self.path)))?.sync_all()?;
-        if has_timed_fields && read_by == ReadBy::Redis70 && self.lock().ended_at.is_none() {
+        if has_timed_fields && read_by == ReadBy::Redis70 && self.saves.lock().ended_at.is_none() {
             tracing::warn!(
                 "fields of hashes have TTLs, so {} needs Redis 7.4 or later: for Valkey 9, set `emberkeep-save-rdb valkey`",
                 self.path.display()

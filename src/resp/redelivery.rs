@@ -24,7 +24,7 @@ use crate::{
         run_blocking,
         transaction::{Aborted, Transaction},
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// The namespace of the copies.
@@ -71,7 +71,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut state = self.of.lock();
+        let mut state = self.of.state.lock();
         state.open.remove(&self.number);
         if self.count > 0 {
             state.suspects.insert(std::mem::take(&mut self.key));
@@ -99,10 +99,6 @@ impl Redelivery {
         Redelivery { prefixes, process: RandomState::new().hash_one(0), state: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     #[inline]
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
@@ -125,7 +121,7 @@ impl Redelivery {
             all.rev().take(count).map(owned).collect()
         };
         let number = {
-            let state = &mut *self.lock();
+            let state = &mut *self.state.lock();
             state.last_ticket += 1;
             state.open.insert(state.last_ticket);
             state.last_ticket
@@ -196,14 +192,14 @@ impl Redelivery {
             } else if standing != scanned
                 && let Ok(keys) = run_blocking(scan(node.clone())).await
             {
-                self.lock().suspects.extend(keys);
+                self.state.lock().suspects.extend(keys);
                 scanned = standing;
             }
-            let suspects = std::mem::take(&mut self.lock().suspects);
+            let suspects = std::mem::take(&mut self.state.lock().suspects);
             for key in suspects.into_iter().filter(|_| standing.is_some()) {
                 let mut barrier = AckBarrier::default();
                 if !matches!(self.push_back(node, &key, false, &mut barrier).await, Ok(Pushed::All)) {
-                    self.lock().suspects.insert(key);
+                    self.state.lock().suspects.insert(key);
                 }
                 node.request(barrier);
                 tokio::task::yield_now().await;
@@ -219,7 +215,7 @@ impl Redelivery {
             return Err(Error::invalid("writes are not stopped"));
         }
         let left = async {
-            while !self.lock().open.is_empty() {
+            while !self.state.lock().open.is_empty() {
                 tokio::time::sleep(LOOK_EVERY / 10).await;
             }
         };
@@ -254,7 +250,7 @@ impl Redelivery {
             }
             tx.only_moves();
             let mut copies = tx.edit(hidden(key), DataType::Hash)?;
-            let state = self.lock();
+            let state = self.state.lock();
             let is_open = |field: &[u8]| match field.get(2..18).map(|both| both.split_at(8)) {
                 Some((process, number)) => {
                     process == self.process.to_be_bytes()

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::lua::Source;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 /// The most cached scripts that only `EVAL` has sent. Some programs generate a new text for each call.
 const EVALUATED_MAX: usize = 500;
@@ -44,13 +44,9 @@ struct Kept {
 }
 
 impl Scripts {
-    fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock()
-    }
-
     /// Looks up a script by its digest, which must be in lower case.
     pub fn get(&self, digest: &str) -> Option<Arc<Source>> {
-        let cache = &mut *self.lock();
+        let cache = &mut *self.cache.lock();
         let kept = cache.by_digest.get_mut(digest)?;
         cache.clock += 1;
         kept.used_at = cache.clock;
@@ -59,7 +55,7 @@ impl Scripts {
 
     /// Adds a script. Makes room by dropping the least recently used scripts, those of `EVAL` first.
     pub fn add(&self, source: Arc<Source>, is_loaded: bool) {
-        let mut cache = self.lock();
+        let mut cache = self.cache.lock();
         let is_loaded = cache.remove(&source.digest).is_some_and(|kept| kept.is_loaded) || is_loaded;
         while (!is_loaded && cache.evaluated == EVALUATED_MAX
             || cache.by_digest.len() == COUNT_MAX
@@ -77,12 +73,12 @@ impl Scripts {
     }
 
     pub fn clear(&self) {
-        *self.lock() = Cache::default();
+        *self.cache.lock() = Cache::default();
     }
 
     /// The number of cached scripts, and their total bytes.
     pub fn size(&self) -> (usize, usize) {
-        let cache = self.lock();
+        let cache = self.cache.lock();
         (cache.by_digest.len(), cache.bytes)
     }
 }

@@ -236,7 +236,7 @@ impl Shared {
 
     /// Registers a connection; `None` if the limit is reached.
     pub fn connect(&self, peer: SocketAddr, local: SocketAddr) -> Option<Arc<Client>> {
-        let mut clients = self.lock();
+        let mut clients = self.clients.lock();
         if clients.len() >= self.settings.connections_max {
             self.counters.refused.fetch_add(1, Ordering::Relaxed);
             return None;
@@ -250,7 +250,7 @@ impl Shared {
     }
 
     pub fn disconnect(&self, client: &Client) {
-        self.lock().remove(&client.id);
+        self.clients.lock().remove(&client.id);
         self.counters.connected.fetch_sub(1, Ordering::Relaxed);
     }
 
@@ -278,14 +278,10 @@ impl Shared {
 
     /// All connections, the oldest first.
     pub fn clients(&self) -> Vec<Arc<Client>> {
-        self.lock().values().cloned().collect()
+        self.clients.lock().values().cloned().collect()
     }
 
     pub fn client_count(&self) -> usize {
-        self.lock().len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
-        self.clients.lock()
+        self.clients.lock().len()
     }
 }

@@ -31,7 +31,7 @@ use crate::{
     name::header::{CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},
     net::budget::Share,
     node::error::Result,
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// How long a copy is served after it has arrived.
@@ -113,19 +113,15 @@ pub(super) fn is_plain_read(request: &Request<Body>) -> bool {
 }
 
 impl HotCopies {
-    fn forms(&self) -> MutexGuard<'_, HashMap<Form, Tracked>> {
-        self.forms.lock()
-    }
-
     /// Whether this key was served from a copy lately.
     pub(crate) fn has(&self, key: &[u8]) -> bool {
         let is_copied = |tracked: &Tracked| tracked.read_at.elapsed() < FORM_IDLE_MAX && tracked.is_copied();
-        self.forms().iter().any(|(form, tracked)| form.source.key == key && is_copied(tracked))
+        self.forms.lock().iter().any(|(form, tracked)| form.source.key == key && is_copied(tracked))
     }
 
     /// Drops the copies of a key, or all, after a write.
     pub(super) fn invalidate(&self, key: Option<&Bytes>) {
-        self.forms().retain(|form, _| key.is_some_and(|key| form.source.key != key));
+        self.forms.lock().retain(|form, _| key.is_some_and(|key| form.source.key != key));
     }
 
     /// Answers a [plain read](is_plain_read) from a copy, or by `forward`.
@@ -176,7 +172,8 @@ impl HotCopies {
     fn current_fetch(&self, source: &Source, request: &HeaderMap) -> Option<(Arc<Fetch>, Arc<AtomicU64>)> {
         let headers =
             VARYING.map(|name| request.get_all(name).iter().map(|value| value.as_bytes().to_vec()).collect());
-        let (form, mut forms, now) = (Form { source: source.clone(), headers }, self.forms(), Instant::now());
+        let (form, mut forms, now) =
+            (Form { source: source.clone(), headers }, self.forms.lock(), Instant::now());
         let is_over =
             |tracked: &Tracked| tracked.fetch.outcome.get().is_some_and(|(at, _)| now - *at >= KEPT_FOR);
         if forms.get(&form).is_none_or(is_over) {

@@ -13,10 +13,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use crate::{
-    node::AckBarrier,
-    sync::{Mutex, MutexGuard},
-};
+use crate::{node::AckBarrier, sync::Mutex};
 
 /// Messages are kept for this long, up to this many bytes.
 const KEPT_FOR: Duration = Duration::from_secs(30);
@@ -107,10 +104,6 @@ impl Recent {
 }
 
 impl Messages {
-    fn lock(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock()
-    }
-
     /// Sets the subscribers, once.
     pub fn deliver_to(&self, subscribers: Weak<dyn Subscribers>) {
         self.subscribers.get_or_init(|| subscribers);
@@ -123,7 +116,7 @@ impl Messages {
             .get()
             .and_then(Weak::upgrade)
             .map_or(0, |subscribers| subscribers.deliver(&message));
-        let mut recent = self.lock();
+        let mut recent = self.recent.lock();
         // A message that is not kept counts too, so that a reader notices its loss.
         recent.end += 1;
         if recent.is_read {
@@ -139,12 +132,12 @@ impl Messages {
 
     /// How often messages were [missed](Self::missed).
     pub fn losses(&self) -> u64 {
-        self.lock().losses
+        self.recent.lock().losses
     }
 
     /// Disconnects the subscribers of this node, and those of its replicas.
     pub fn missed(&self, why: &str) {
-        self.lock().losses += 1;
+        self.recent.lock().losses += 1;
         self.subscribers
             .get()
             .and_then(Weak::upgrade)
@@ -154,17 +147,17 @@ impl Messages {
 
     /// Keeps the messages from now on.
     pub fn keep(&self) {
-        self.lock().is_read = true;
+        self.recent.lock().is_read = true;
     }
 
     /// Drops the messages that are too old.
     pub fn trim(&self) {
-        self.lock().trim(Instant::now());
+        self.recent.lock().trim(Instant::now());
     }
 
     /// The number of the next message.
     pub fn end(&self) -> u64 {
-        self.lock().end
+        self.recent.lock().end
     }
 
     pub fn changes(&self) -> watch::Receiver<()> {
@@ -173,7 +166,7 @@ impl Messages {
 
     /// Up to `count` messages from this number on, each with whether it was published here. `None` if they are no longer kept.
     pub fn read(&self, from: u64, count: usize) -> Option<Vec<(Message, bool)>> {
-        let recent = self.lock();
+        let recent = self.recent.lock();
         let start = recent.kept.len().checked_sub(usize::try_from(recent.end.checked_sub(from)?).ok()?)?;
         Some(
             recent

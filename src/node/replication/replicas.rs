@@ -9,7 +9,6 @@ use emberkeep_storage::{Lsn, Role};
 use tokio::time::timeout;
 
 use super::{Advertised, ReplicatedLog, Replication};
-use crate::sync::MutexGuard;
 
 /// Polling interval for the replicas that have a write.
 const CONFIRMED_POLL: Duration = Duration::from_millis(10);
@@ -63,10 +62,6 @@ impl Connected {
 }
 
 impl Replication {
-    fn replicas(&self) -> MutexGuard<'_, Replicas> {
-        self.replicas.lock()
-    }
-
     /// Whether a client waits for replicas.
     pub(crate) fn is_awaited(&self) -> bool {
         self.confirmed.receiver_count() > 0
@@ -74,7 +69,7 @@ impl Replication {
 
     /// Updates the positions of the other members, which `replicas` computes from their addresses.
     pub(crate) fn set_positions(&self, replicas: impl FnOnce(&BTreeMap<u64, Advertised>) -> Vec<Replica>) {
-        let members = self.set().members.clone();
+        let members = self.set.read().members.clone();
         let replicas = replicas(&members);
         self.set.write().replicas = replicas;
         self.confirmed.send_replace(());
@@ -82,7 +77,7 @@ impl Replication {
 
     /// Removes a replica that has disconnected.
     pub fn leave(&self, id: u64) {
-        self.replicas().connected.remove(&id);
+        self.replicas.lock().connected.remove(&id);
         self.confirmed.send_replace(());
     }
 }
@@ -106,13 +101,13 @@ impl ReplicatedLog {
             }
         };
         let leads = self.role() == Role::Primary;
-        let set = if leads { self.replication.set().replicas.clone() } else { Vec::new() };
-        self.replication.replicas().connected.values().map(view).chain(set).collect()
+        let set = if leads { self.replication.set.read().replicas.clone() } else { Vec::new() };
+        self.replication.replicas.lock().connected.values().map(view).chain(set).collect()
     }
 
     /// [`replicas`](Self::replicas) without silent and remote members. Redisson waits for as many replicas as `INFO` lists.
     pub fn answering_replicas(&self) -> Vec<Replica> {
-        let (mut replicas, view, set) = (self.replicas(), self.set_view(), self.replication.set());
+        let (mut replicas, view, set) = (self.replicas(), self.set_view(), self.replication.set.read());
         replicas.retain(|replica| set.silent.iter().all(|id| set.members.get(id) != Some(&replica.at)));
         replicas.retain(|replica| {
             view.state.zones.at(&replica.at.http.to_string()).is_none_or(|it| !it.is_remote)
@@ -123,7 +118,7 @@ impl ReplicatedLog {
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
     /// number.
     pub fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64, format_max: u16) -> u64 {
-        let mut replicas = self.replication.replicas();
+        let mut replicas = self.replication.replicas.lock();
         // This replica may have an older connection, whose end was not noticed. It must not count as a second replica.
         replicas.connected.retain(|_, known| known.at.http != at.http);
         replicas.next += 1;
@@ -144,7 +139,7 @@ impl ReplicatedLog {
 
     /// The connected replicas that cannot read this format version, each as a part of an error.
     pub fn old_replicas(&self, version: u16) -> Vec<String> {
-        let replicas = self.replication.replicas();
+        let replicas = self.replication.replicas.lock();
         let old = replicas.connected.values().filter(|replica| replica.format_max < version);
         old.map(|replica| format!("the replica {} runs an earlier release", replica.at.http)).collect()
     }
@@ -152,7 +147,7 @@ impl ReplicatedLog {
     /// Records that this node has announced everything up to `lsn` to a replica.
     pub fn announced_to_replica(&self, id: u64, lsn: Lsn) {
         let now = self.storage.clock.monotonic();
-        if let Some(replica) = self.replication.replicas().connected.get_mut(&id)
+        if let Some(replica) = self.replication.replicas.lock().connected.get_mut(&id)
             && replica.announced.len() < ANNOUNCED_MAX
         {
             replica.announced.push_back((lsn, now));
@@ -164,7 +159,7 @@ impl ReplicatedLog {
         let stats = self.storage.engine.stats();
         // A replica cannot have more than this node has made durable.
         let (lsn, log_bytes) = (lsn.min(stats.durable), stats.log_bytes);
-        if let Some(replica) = self.replication.replicas().connected.get_mut(&id) {
+        if let Some(replica) = self.replication.replicas.lock().connected.get_mut(&id) {
             let taken = bytes.saturating_sub(replica.taken_bytes);
             replica.missing_bytes = replica.missing(log_bytes).saturating_sub(taken);
             (replica.lsn, replica.log_bytes, replica.taken_bytes) = (lsn, log_bytes, bytes);
@@ -178,8 +173,9 @@ impl ReplicatedLog {
     /// How many replicas have everything up to `lsn` on their disks.
     pub fn replicas_with(&self, lsn: Lsn) -> usize {
         let connected =
-            self.replication.replicas().connected.values().filter(|replica| replica.lsn >= lsn).count();
-        let members = self.replication.set().replicas.iter().filter(|replica| replica.lsn >= lsn).count();
+            self.replication.replicas.lock().connected.values().filter(|replica| replica.lsn >= lsn).count();
+        let members =
+            self.replication.set.read().replicas.iter().filter(|replica| replica.lsn >= lsn).count();
         // The durable log of a primary is on a majority of the disks. The positions of the members are updated only now and then.
         let is_there = self.role() == Role::Primary && self.storage.engine.stats().durable >= lsn;
         let most = if is_there { self.replication.acks().0 - 1 } else { 0 };

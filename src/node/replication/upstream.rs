@@ -7,12 +7,9 @@ use emberkeep_storage::{Lsn, Role, UnixMillis};
 use tokio::{sync::watch, time::timeout};
 
 use super::{Advertised, REMOVED, ReplicatedLog, Replication};
-use crate::{
-    node::{
-        error::{Code, Error, Result},
-        report::{Check, Status},
-    },
-    sync::MutexGuard,
+use crate::node::{
+    error::{Code, Error, Result},
+    report::{Check, Status},
 };
 
 /// How long a request waits for a new primary of the replica set: usually there is one within two seconds.
@@ -92,10 +89,6 @@ pub enum Order {
 }
 
 impl Replication {
-    fn upstream(&self) -> MutexGuard<'_, Option<Upstream>> {
-        self.upstream.lock()
-    }
-
     /// Gives the thread that follows a primary a new order.
     pub fn order(&self, order: Order) {
         let upstream = match &order {
@@ -103,7 +96,9 @@ impl Replication {
             // This node continues to follow until the hand-over.
             Order::TakeOver(_) => return drop(self.order.send_replace(order)),
             // After a refused promotion: the known state of the primary is still valid.
-            Order::Follow(primary) if self.upstream().as_ref().is_some_and(|up| up.primary == *primary) => {
+            Order::Follow(primary)
+                if self.upstream.lock().as_ref().is_some_and(|up| up.primary == *primary) =>
+            {
                 return drop(self.order.send_replace(order));
             }
             Order::Follow(primary) => Some(Upstream {
@@ -115,7 +110,7 @@ impl Replication {
                 current_at: None,
             }),
         };
-        *self.upstream() = upstream;
+        *self.upstream.lock() = upstream;
         self.order.send_replace(order);
     }
 
@@ -165,7 +160,7 @@ impl Replication {
     /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. The primary
     /// sends its frames without being asked.
     pub fn elected(&self, primary: Option<Advertised>) {
-        *self.upstream() = primary.map(|Advertised { http, resp }| Upstream {
+        *self.upstream.lock() = primary.map(|Advertised { http, resp }| Upstream {
             primary: http,
             resp,
             follows: None,
@@ -187,7 +182,8 @@ impl Replication {
 
     /// Changes the known state of the primary, unless another one was chosen meanwhile.
     pub fn report(&self, primary: &Address, change: impl FnOnce(&mut Upstream)) {
-        if let Some(upstream) = self.upstream().as_mut().filter(|upstream| upstream.primary == *primary) {
+        if let Some(upstream) = self.upstream.lock().as_mut().filter(|upstream| upstream.primary == *primary)
+        {
             change(upstream);
         }
     }
@@ -247,7 +243,7 @@ impl ReplicatedLog {
 
     /// The primary that this node follows.
     pub fn upstream(&self) -> Option<Upstream> {
-        self.replication.upstream().clone()
+        self.replication.upstream.lock().clone()
     }
 
     /// How old the data of this node can be: the time since it was last up to date with its primary.
@@ -255,7 +251,7 @@ impl ReplicatedLog {
         if self.role() == Role::Primary {
             return None;
         }
-        let upstream = self.replication.upstream();
+        let upstream = self.replication.upstream.lock();
         let (last, link) =
             (self.storage.engine.last_frame_at(), upstream.as_ref().map(|upstream| &upstream.link));
         Some(match upstream.as_ref().and_then(|upstream| upstream.current_at) {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::finding::{Finding, Severity};
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 /// Before its irreversible step, an operation is undone after this time without progress.
 pub(crate) const UNDO_AFTER: Duration = Duration::from_secs(20);
@@ -95,13 +95,9 @@ struct Running {
 pub(crate) struct Progress(Arc<Mutex<Running>>);
 
 impl Progress {
-    fn lock(&self) -> MutexGuard<'_, Running> {
-        self.0.lock()
-    }
-
     /// Sets the bytes of the current attempt. A higher `done` is progress.
     pub fn set_bytes(&self, done: u64, left: Option<u64>) {
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         if done > running.operation.bytes_done {
             running.progress_at = Instant::now();
         }
@@ -110,24 +106,24 @@ impl Progress {
 
     /// Notes progress that moves no bytes, such as a completed step.
     pub fn advance(&self) {
-        self.lock().progress_at = Instant::now();
+        self.0.lock().progress_at = Instant::now();
     }
 
     /// Notes an obstacle or a failed attempt. It stays until [`unblock`](Self::unblock), so that retries do not hide it.
     pub fn block(&self, problem: impl Into<String>, remedy: Option<String>) {
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         running.blocked_at.get_or_insert_with(Instant::now);
         (running.operation.problem, running.operation.remedy) = (Some(problem.into()), remedy);
     }
 
     pub fn unblock(&self) {
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         (running.blocked_at, running.operation.problem, running.operation.remedy) = (None, None, None);
     }
 
     /// The time since the last progress.
     pub fn idle(&self) -> Duration {
-        self.lock().progress_at.elapsed()
+        self.0.lock().progress_at.elapsed()
     }
 
     /// Returns when an attempt that begins now has made no progress for [`UNDO_AFTER`].
@@ -140,7 +136,7 @@ impl Progress {
     }
 
     fn describe(&self) -> Operation {
-        let running = self.lock();
+        let running = self.0.lock();
         let idle = running.progress_at.elapsed();
         let blocked = running.blocked_at.map_or(Duration::ZERO, |at| at.elapsed());
         Operation {
@@ -156,22 +152,18 @@ impl Progress {
 pub(crate) struct Operations(Mutex<Vec<Weak<Mutex<Running>>>>);
 
 impl Operations {
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Mutex<Running>>>> {
-        self.0.lock()
-    }
-
     /// Lists an operation. The description becomes part of a finding, so it has no value that keeps changing.
     pub fn begin(&self, kind: Kind, description: impl Into<String>) -> Progress {
         let operation = Operation { kind, description: description.into(), ..Operation::default() };
         let running = Running { operation, progress_at: Instant::now(), blocked_at: None };
-        let (running, mut all) = (Arc::new(Mutex::new(running)), self.lock());
+        let (running, mut all) = (Arc::new(Mutex::new(running)), self.0.lock());
         all.retain(|known| known.strong_count() > 0);
         all.push(Arc::downgrade(&running));
         Progress(running)
     }
 
     pub fn list(&self) -> Vec<Operation> {
-        self.lock().iter().filter_map(Weak::upgrade).map(|running| Progress(running).describe()).collect()
+        self.0.lock().iter().filter_map(Weak::upgrade).map(|running| Progress(running).describe()).collect()
     }
 }
 

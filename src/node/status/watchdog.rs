@@ -13,7 +13,7 @@ use std::{
 use tokio::time::sleep;
 
 use super::HealthMonitor;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A thread may be busy for this long, or for as long as a script may run.
@@ -29,18 +29,12 @@ pub(in crate::node) struct Watchdog {
     script_time: AtomicU64,
 }
 
-impl Watchdog {
-    fn threads(&self) -> MutexGuard<'_, Vec<(String, Weak<AtomicU32>)>> {
-        self.threads.lock()
-    }
-}
-
 impl HealthMonitor {
     /// Signals that the current thread is alive, for as long as this future is polled.
     pub async fn feed_watchdog(&self) {
         let (name, missed) =
             (std::thread::current().name().unwrap_or_default().to_owned(), Arc::new(AtomicU32::new(0)));
-        self.watchdog.threads().push((name, Arc::downgrade(&missed)));
+        self.watchdog.threads.lock().push((name, Arc::downgrade(&missed)));
         loop {
             sleep(CHECK_EVERY).await;
             missed.store(0, Ordering::Relaxed);
@@ -52,7 +46,7 @@ impl HealthMonitor {
         self.allow_busy_threads(script_time);
         loop {
             sleep(CHECK_EVERY).await;
-            self.watchdog.threads().retain(|(_, missed)| {
+            self.watchdog.threads.lock().retain(|(_, missed)| {
                 missed.upgrade().map(|missed| missed.fetch_add(1, Ordering::Relaxed)).is_some()
             });
         }
@@ -69,7 +63,7 @@ impl HealthMonitor {
         let is_stuck = |missed: Arc<AtomicU32>| {
             u64::from(missed.load(Ordering::Relaxed)) >= busy_max.saturating_add(MARGIN)
         };
-        let threads = self.watchdog.threads();
+        let threads = self.watchdog.threads.lock();
         let (name, _) = threads.iter().find(|(_, missed)| missed.upgrade().is_some_and(is_stuck))?;
         Some(format!("the thread {name} has served no client for over {busy_max} s"))
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::{
     node::configuration::upgrade::{FORMAT_FIELD, FORMAT_MAX},
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// The field of a greeting that has the `--zone` of its node.
@@ -70,7 +70,7 @@ impl Greeting {
 
     /// Forgets that the given node has asked.
     pub(crate) fn forget(&self, node: &Address) {
-        self.callers.lock().retain(|_, (caller, _)| caller.to_name() != node.to_name());
+        self.callers.0.lock().retain(|_, (caller, _)| caller.to_name() != node.to_name());
     }
 
     /// The members that have asked in search of the others of their set. Such members are not spares.
@@ -85,7 +85,7 @@ pub(crate) struct Callers(Mutex<BTreeMap<String, (Address, Instant)>>);
 
 impl Callers {
     pub fn note(&self, caller: Address) {
-        let mut callers = self.lock();
+        let mut callers = self.0.lock();
         callers.insert(caller.to_string(), (caller, Instant::now()));
         if callers.len() > CALLERS_MAX
             && let Some(first) = callers.iter().min_by_key(|(_, (_, at))| *at).map(|(name, _)| name.clone())
@@ -95,12 +95,8 @@ impl Callers {
     }
 
     pub fn recent(&self) -> Vec<Address> {
-        let mut callers = self.lock();
+        let mut callers = self.0.lock();
         callers.retain(|_, (_, at)| at.elapsed() < ASKED_WITHIN);
         callers.values().map(|(caller, _)| caller.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Address, Instant)>> {
-        self.0.lock()
     }
 }

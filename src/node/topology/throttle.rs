@@ -10,10 +10,7 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    placement::Slots,
-    sync::{Mutex, MutexGuard},
-};
+use crate::{placement::Slots, sync::Mutex};
 
 /// The cost of a write beyond the bytes of its request.
 const OVERHEAD: usize = 64;
@@ -61,13 +58,9 @@ impl Bucket {
 }
 
 impl Throttle {
-    fn lock(&self) -> MutexGuard<'_, Option<Bucket>> {
-        self.bucket.lock()
-    }
-
     /// Begins to count the writes of these slots.
     pub fn begin(&self, slots: Slots) {
-        *self.lock() =
+        *self.bucket.lock() =
             Some(Bucket { slots, admitted: 0, rate: None, tokens: 0.0, filled_at: Instant::now() });
         self.is_on.store(true, Ordering::Relaxed);
     }
@@ -75,7 +68,7 @@ impl Throttle {
     /// Lets all writes pass, also those that wait.
     pub fn end(&self) {
         self.is_on.store(false, Ordering::Relaxed);
-        *self.lock() = None;
+        *self.bucket.lock() = None;
     }
 
     pub fn is_on(&self) -> bool {
@@ -83,27 +76,27 @@ impl Throttle {
     }
 
     pub fn covers(&self, slot: u16) -> bool {
-        self.is_on() && self.lock().as_ref().is_some_and(|bucket| bucket.slots.has(slot))
+        self.is_on() && self.bucket.lock().as_ref().is_some_and(|bucket| bucket.slots.has(slot))
     }
 
     pub fn set_rate(&self, bytes_per_second: Option<f64>) {
-        self.lock().iter_mut().for_each(|bucket| bucket.rate = bytes_per_second);
+        self.bucket.lock().iter_mut().for_each(|bucket| bucket.rate = bytes_per_second);
     }
 
     /// The cost of all writes that have passed.
     pub fn admitted(&self) -> u64 {
-        self.lock().as_ref().map_or(0, |bucket| bucket.admitted)
+        self.bucket.lock().as_ref().map_or(0, |bucket| bucket.admitted)
     }
 
     /// Admits a write to a covered slot, unless it has to wait.
     pub fn try_pass(&self, bytes: usize) -> bool {
-        self.lock().as_mut().is_none_or(|bucket| self.queue.try_lock().is_ok() && bucket.take(bytes))
+        self.bucket.lock().as_mut().is_none_or(|bucket| self.queue.try_lock().is_ok() && bucket.take(bytes))
     }
 
     /// Admits a write to a covered slot when it is its turn.
     pub async fn pass(&self, bytes: usize) {
         let _first = self.queue.lock().await;
-        while !self.lock().as_mut().is_none_or(|bucket| bucket.take(bytes)) {
+        while !self.bucket.lock().as_mut().is_none_or(|bucket| bucket.take(bytes)) {
             sleep(POLL).await;
         }
     }

@@ -6,10 +6,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use emberkeep_storage::{Stats, UnixMillis, histogram::Distribution};
 
-use crate::{
-    node::Node,
-    sync::{Mutex, MutexGuard},
-};
+use crate::{node::Node, sync::Mutex};
 
 /// Number of seconds that are kept.
 const KEPT: usize = 900;
@@ -59,12 +56,8 @@ impl History {
 
     /// The samples, oldest first, and when the last one was taken.
     pub fn read(&self) -> (Vec<Sample>, Option<UnixMillis>) {
-        let state = self.lock();
+        let state = self.0.lock();
         (state.samples.iter().copied().collect(), state.end)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
     }
 }
 
@@ -73,7 +66,7 @@ impl Node {
     pub fn sample_traffic(&self) {
         let stats = self.storage.reported_stats();
         let totals = self.totals(&stats);
-        let mut state = self.traffic().history.lock();
+        let mut state = self.traffic().history.0.lock();
         state.end = Some(self.now());
         // The first call has nothing to compare with.
         let Some(before) = state.before.replace(totals.clone()) else { return };

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 const ARGS_MAX: usize = 32;
 const ARG_LEN_MAX: usize = 128;
@@ -105,7 +105,7 @@ impl SlowLog {
     ) {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let slow = Slow { id, at_secs, micros, args: cut(words), client, name };
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         entries.push_front(slow);
         entries.truncate(self.len_max.load(Ordering::Relaxed));
     }
@@ -122,21 +122,17 @@ impl SlowLog {
 
     /// Returns up to `count` entries, the newest first.
     pub fn newest(&self, count: usize) -> Vec<Slow> {
-        self.lock().iter().take(count).cloned().collect()
+        self.entries.lock().iter().take(count).cloned().collect()
     }
 
     /// The number of entries.
     pub fn count(&self) -> usize {
-        self.lock().len()
+        self.entries.lock().len()
     }
 
     /// Deletes all entries.
     pub fn reset(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Slow>> {
-        self.entries.lock()
+        self.entries.lock().clear();
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, fmt, net::SocketAddr, sync::Arc};
 
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 /// The default of `--max-unread`.
 pub(crate) const UNREAD_MAX: usize = 512 << 20;
@@ -31,22 +31,18 @@ struct State {
 }
 
 impl Unread {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     pub fn set_max(&self, bytes: usize) {
-        self.lock().bytes_max = Some(bytes);
+        self.0.lock().bytes_max = Some(bytes);
     }
 
     /// The bytes that all clients hold.
     pub fn bytes(&self) -> usize {
-        self.lock().bytes
+        self.0.lock().bytes
     }
 
     /// Sets the bytes that a client holds. That may disconnect it, or others.
     pub fn set(&self, reader: Arc<dyn SlowReader>, bytes: usize) {
-        let (state, id) = (&mut *self.lock(), Arc::as_ptr(&reader).addr());
+        let (state, id) = (&mut *self.0.lock(), Arc::as_ptr(&reader).addr());
         state.bytes -= state.readers.remove(&id).map_or(0, |(_, before)| before);
         if bytes > 0 {
             state.readers.insert(id, (reader, bytes));

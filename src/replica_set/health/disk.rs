@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::{
     replica_set::timing::{DISK_FULL_PAUSE, DISK_TIMES_KEPT_FOR, Timing},
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// A write may take one millisecond longer for this many bytes: 20 MB/s is not a fault.
@@ -114,12 +114,12 @@ impl Meter {
         is_stopping: &AtomicBool,
         mut write: impl FnMut() -> Result<()>,
     ) -> Result<()> {
-        self.lock().running = Some((Instant::now(), bytes));
+        self.0.lock().running = Some((Instant::now(), bytes));
         loop {
             let begun = Instant::now();
             let written = write();
             let awaits_room = written.as_ref().is_err_and(|error| error.kind() == ErrorKind::DiskFull);
-            let mut writes = self.lock();
+            let mut writes = self.0.lock();
             writes.awaits_room = awaits_room;
             if !awaits_room || is_stopping.load(Ordering::Relaxed) {
                 let now = Instant::now();
@@ -134,7 +134,7 @@ impl Meter {
     }
 
     pub fn read(&self) -> Disk {
-        let writes = self.lock();
+        let writes = self.0.lock();
         let recent = writes.recent();
         Disk {
             is_busy: writes.running.is_some(),
@@ -145,10 +145,6 @@ impl Meter {
             awaits_room: writes.awaits_room,
             is_of_tier: false,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Writes> {
-        self.0.lock()
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
         raft::{Lag, ledger::Place},
         timing::{HEARTBEAT, REPORT_EVERY, Timing},
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// The state of a member. Unknown fields are ignored, and missing ones have their default.
@@ -178,19 +178,15 @@ impl Reports {
         Reports { timing, known: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, LastReport>> {
-        self.known.lock()
-    }
-
     /// The last answer of each member, however old.
     pub fn all(&self) -> BTreeMap<u64, Answered> {
-        self.lock().iter().filter_map(|(id, known)| Some((*id, known.answered.clone()?))).collect()
+        self.known.lock().iter().filter_map(|(id, known)| Some((*id, known.answered.clone()?))).collect()
     }
 
     /// The members that answer.
     pub fn fresh(&self) -> BTreeMap<u64, Answered> {
         let is_fresh = |answered: &&Answered| answered.age() < self.timing.election + REPORT_EVERY;
-        let known = self.lock();
+        let known = self.known.lock();
         let answering = known.iter().filter(|(_, known)| known.error.is_none());
         answering
             .filter_map(|(id, known)| Some((*id, known.answered.as_ref().filter(is_fresh)?.clone())))
@@ -202,7 +198,7 @@ impl Reports {
         let is_full = |known: &LastReport| {
             Some(known.error.is_none() && known.answered.as_ref()?.report.as_ref()?.disk.awaits_room)
         };
-        self.lock().get(&id).and_then(is_full).unwrap_or(false)
+        self.known.lock().get(&id).and_then(is_full).unwrap_or(false)
     }
 
     /// The most data for which `needed` of these members have room. Those that are silent or cannot store writes for another
@@ -233,7 +229,7 @@ impl Reports {
         members: impl IntoIterator<Item = u64>,
         number: impl Fn(&Report) -> Option<u64>,
     ) -> Option<u64> {
-        let known = self.lock();
+        let known = self.known.lock();
         let of_member = |id| {
             let answered = known.get(&id).filter(|known| known.error.is_none())?.answered.as_ref()?;
             match &answered.report {
@@ -249,12 +245,21 @@ impl Reports {
 
     /// The zone in the last answer of a member. `None`: it has never answered.
     pub fn zone(&self, id: u64) -> Option<Option<String>> {
-        Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref().and_then(|report| report.zone.clone()))
+        Some(
+            self.known
+                .lock()
+                .get(&id)?
+                .answered
+                .as_ref()?
+                .report
+                .as_ref()
+                .and_then(|report| report.zone.clone()),
+        )
     }
 
     /// The last frame that a member has reported as applied.
     pub fn applied(&self, id: u64) -> Option<u64> {
-        Some(self.lock().get(&id)?.answered.as_ref()?.report.as_ref()?.applied)
+        Some(self.known.lock().get(&id)?.answered.as_ref()?.report.as_ref()?.applied)
     }
 
     /// Whether a member has reported a zone other than `zone`.
@@ -264,17 +269,18 @@ impl Reports {
 
     /// Whether a request to this member has been answered, or has failed.
     pub fn has_tried(&self, id: u64) -> bool {
-        self.lock().contains_key(&id)
+        self.known.lock().contains_key(&id)
     }
 
     /// Why a member did not answer the last time.
     pub fn error(&self, id: u64) -> Option<String> {
-        self.lock().get(&id)?.error.clone()
+        self.known.lock().get(&id)?.error.clone()
     }
 
     /// When the latest answer has arrived.
     pub fn latest(&self) -> Option<Instant> {
-        self.lock()
+        self.known
+            .lock()
             .values()
             .filter_map(|known| known.answered.as_ref())
             .map(|answered| answered.asked_at + answered.round_trip)
@@ -283,7 +289,7 @@ impl Reports {
 
     /// The round trip to a member, and the time that its disk needs for a write at worst.
     pub fn delays(&self, id: u64) -> Option<(Duration, Duration)> {
-        let known = self.lock();
+        let known = self.known.lock();
         let answered = known.get(&id)?.answered.as_ref()?;
         let disk = answered.report.as_ref()?.disk;
         Some((answered.round_trip, Duration::from_millis(disk.worst_ms.max(disk.pending_ms))))
@@ -291,14 +297,15 @@ impl Reports {
 
     /// How long a working member can be expected to be quiet.
     pub fn patience(&self, id: u64) -> Duration {
-        let round_trip = self.lock().get(&id).and_then(|known| Some(known.answered.as_ref()?.round_trip));
+        let round_trip =
+            self.known.lock().get(&id).and_then(|known| Some(known.answered.as_ref()?.round_trip));
         // Three heartbeats are missing.
         (HEARTBEAT * 7 / 2 + 3 * round_trip.unwrap_or_default()).min(self.timing.election)
     }
 
     /// Whether a member has reported that it has been idle for this time, all of it after `since`.
     pub fn is_idle(&self, id: u64, since: Instant, time: Duration) -> bool {
-        let known = self.lock();
+        let known = self.known.lock();
         known.get(&id).and_then(|known| known.answered.as_ref()).is_some_and(|answered| {
             let is_idle = |report: &Report| u128::from(report.idle_ms) >= time.as_millis();
             answered.asked_at >= since + time && answered.report.as_ref().is_some_and(is_idle)
@@ -317,12 +324,12 @@ impl Reports {
 
     /// Forgets all but these members.
     pub fn retain(&self, is_member: impl Fn(&u64) -> bool) {
-        self.lock().retain(|id, _| is_member(id));
+        self.known.lock().retain(|id, _| is_member(id));
     }
 
     /// Records the outcome of a request.
     pub fn note(&self, id: u64, http: String, asked_at: Instant, answer: Result<Option<Report>, String>) {
-        let mut all = self.lock();
+        let mut all = self.known.lock();
         let known = all.entry(id).or_default();
         known.error = answer.as_ref().err().cloned();
         if let Ok(report) = answer {

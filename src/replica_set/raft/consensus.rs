@@ -47,12 +47,9 @@ use super::{
     peer::{Peers, Transport},
     types::{Appended, Group, LogId, Member, Types, Vote, config},
 };
-use crate::{
-    replica_set::{
-        health::disk::Disk,
-        timing::{PROPOSAL_RETRY_PAUSE, Timing},
-    },
-    sync::MutexGuard,
+use crate::replica_set::{
+    health::disk::Disk,
+    timing::{PROPOSAL_RETRY_PAUSE, Timing},
 };
 
 /// A member of a replica set. Clones share it.
@@ -314,21 +311,17 @@ impl Consensus {
 
     /// The time since a leader sent something. `None`: none has since the start.
     pub fn since_leader(&self) -> Option<Duration> {
-        self.heard().at.map(|at| at.elapsed())
+        self.heard.lock().at.map(|at| at.elapsed())
     }
 
     /// The time since this follower last had everything that was committed. `None`: never since the start.
     pub fn since_current(&self) -> Option<Duration> {
         let applied = self.raft.metrics().borrow_watched().last_applied;
-        let mut heard = self.heard();
+        let mut heard = self.heard.lock();
         if let Some((at, _)) = heard.committed.take_if(|(_, committed)| *committed <= applied) {
             heard.current_at = Some(at);
         }
         heard.current_at.map(|at| at.elapsed())
-    }
-
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock()
     }
 
     /// What is added to a term to get the term of an LSN: the same for all members.

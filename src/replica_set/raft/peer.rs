@@ -38,7 +38,7 @@ use crate::{
         timing::{ENTRIES_WANTED_POLL, TIMEOUT_MARGIN},
         transport::body::Body,
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// What a message carries. Messages of one kind never wait for those of another.
@@ -170,10 +170,6 @@ impl Peer {
         self.ask(Request::Append(request), class, only!(Append)).await
     }
 
-    fn found(&self) -> MutexGuard<'_, Option<Option<LogId>>> {
-        self.found.lock()
-    }
-
     /// Sends a request, and waits for the answer as long as the log keeps its entries and the term lasts. openraft
     /// does not cancel the requests of a former leader, which would pile up for a dead member.
     async fn replicate(&self, request: Append, option: RPCOption) -> Answered {
@@ -204,11 +200,11 @@ impl Peer {
     ) -> Result<AppendReply, Unreachable<Types>> {
         let is_search =
             request.entries.iter().any(|entry| entry.log_id.leader_id.term < request.vote.leader_id.term);
-        if self.found().is_none() && is_search {
+        if self.found.lock().is_none() && is_search {
             let end = self.find_end(&request, option).await?;
-            *self.found() = Some(end);
+            *self.found.lock() = Some(end);
         }
-        let found = self.found().flatten();
+        let found = self.found.lock().flatten();
         let had = request
             .entries
             .iter()
@@ -227,7 +223,7 @@ impl Peer {
         match self.append(rest, option).await? {
             // The follower has since lost the skipped entries.
             AppendReply::Conflict => {
-                *self.found() = Some(None);
+                *self.found.lock() = Some(None);
                 self.append(request, option).await
             }
             answer => Ok(answer),

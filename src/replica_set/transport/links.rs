@@ -31,7 +31,7 @@ use crate::{
         timing::{HEARTBEAT, MEMBER_BACK_POLL, Timing, UNTIL_ANSWERED},
     },
     replication::peer::Peer,
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 pub(crate) const FENCED: &str = "this member takes no part in its set";
@@ -101,7 +101,7 @@ impl Sockets {
     }
 
     fn link(&self, (id, http): (u64, &str), lane: Lane) -> Result<Link, LinkError> {
-        let mut links = lock(&self.links);
+        let mut links = self.links.lock();
         if let Some((_, link)) = links.get(&(id, lane)).filter(|(known, _)| known == http) {
             return Ok(link.clone());
         }
@@ -124,7 +124,7 @@ impl Network for Sockets {
     }
 
     fn reset(&self, id: u64, lane: Lane) {
-        lock(&self.links).get(&(id, lane)).iter().for_each(|(_, link)| link.reset());
+        self.links.lock().get(&(id, lane)).iter().for_each(|(_, link)| link.reset());
     }
 
     fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello> {
@@ -176,12 +176,12 @@ impl Links {
 
     /// The address at which a member is called.
     pub fn address(&self, id: u64, member: &Member) -> String {
-        lock(&self.found).get(&id).unwrap_or(&member.http).clone()
+        self.found.lock().get(&id).unwrap_or(&member.http).clone()
     }
 
     /// Calls a member at this address from now on.
     pub fn found(&self, id: u64, at: &Address) {
-        lock(&self.found).insert(id, at.to_string());
+        self.found.lock().insert(id, at.to_string());
     }
 
     /// Sends a request. After a timeout the connection is replaced: TCP waits ever longer before it sends lost data again, and
@@ -287,8 +287,4 @@ impl Transport for Links {
     fn locate(&self, (id, member): (u64, &Member)) -> Member {
         Member { http: self.address(id, member), ..member.clone() }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

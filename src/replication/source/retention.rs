@@ -15,7 +15,6 @@ use crate::{
         operations::{Kind, Progress, UNDO_AFTER},
     },
     replication::lease::Terms,
-    sync::MutexGuard,
 };
 
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
@@ -84,14 +83,10 @@ impl Retained {
 }
 
 impl Source {
-    fn retained(&self) -> MutexGuard<'_, Retained> {
-        self.retained.lock()
-    }
-
     /// Keeps a snapshot for one more reader. Returns its description.
     pub(super) fn keep(&self, snapshot: SnapshotSource) -> Vec<u8> {
         let (begin, description, used_at) = (snapshot.begin(), snapshot.description(), Instant::now());
-        let snapshots = &mut self.retained().snapshots;
+        let snapshots = &mut self.retained.lock().snapshots;
         // A repair on a replica may have replaced the files.
         let kept = match snapshots.remove(&begin).filter(|kept| kept.snapshot.description() == description) {
             Some(kept) => Kept { readers: kept.readers + 1, used_at, ..kept },
@@ -111,7 +106,7 @@ impl Source {
     /// # Errors
     /// `TooOld` if it is not kept any more.
     pub fn fetch(&self, begin: Lsn) -> Result<Arc<SnapshotSource>> {
-        let mut retained = self.retained();
+        let mut retained = self.retained.lock();
         let gone = || Error::new(Code::TooOld, format!("that snapshot is not kept any more, begin={begin}"));
         let kept = retained.snapshots.get_mut(&begin).ok_or_else(gone)?;
         kept.used_at = Instant::now();
@@ -121,17 +116,17 @@ impl Source {
     /// Keeps a snapshot for a reader without a lease, until it asks for the log.
     pub(crate) fn await_log_request(&self, begin: Lsn) {
         let patience = if self.node.storage().is_memory_only() { LOAD_MAX_IN_MEMORY } else { LOAD_MAX };
-        self.retained().snapshots.entry(begin).and_modify(|kept| kept.patience = patience);
+        self.retained.lock().snapshots.entry(begin).and_modify(|kept| kept.patience = patience);
     }
 
     /// Notes that a reader without a lease has opened the log after this frame, which its connection now keeps.
     pub(crate) fn note_log_request(&self, after: Lsn) {
-        self.retained().snapshots.entry(after).and_modify(|kept| kept.patience = UNDO_AFTER);
+        self.retained.lock().snapshots.entry(after).and_modify(|kept| kept.patience = UNDO_AFTER);
     }
 
     /// Releases a snapshot that cannot be read. Its readers ask for a description again, which verifies and replaces it.
     pub(crate) fn forget(&self, begin: Lsn) {
-        self.retained().snapshots.remove(&begin);
+        self.retained.lock().snapshots.remove(&begin);
     }
 
     /// Begins, renews or ends a lease. Returns a number that grows while a snapshot is prepared. Blocks for the disk.
@@ -140,8 +135,8 @@ impl Source {
     /// `Overloaded` if there are too many; `InvalidArgument` without a log; `Io`.
     pub(crate) fn lease(&self, id: String, terms: Terms) -> Result<u64> {
         if terms.has_ended {
-            self.retained().leases.remove(&id);
-            terms.snapshot.into_iter().for_each(|begin| self.retained().release(begin));
+            self.retained.lock().leases.remove(&id);
+            terms.snapshot.into_iter().for_each(|begin| self.retained.lock().release(begin));
             self.engine().prune_log();
         } else {
             self.renew(id, terms)?;
@@ -151,7 +146,7 @@ impl Source {
 
     fn renew(&self, id: String, terms: Terms) -> Result<()> {
         let log = self.engine().hold_log(terms.after).map_err(Error::from_engine)?;
-        let mut retained = self.retained();
+        let mut retained = self.retained.lock();
         let (before, backup) =
             retained.leases.remove(&id).map(|old| (old.terms, old.backup)).unwrap_or_default();
         if retained.leases.len() == LEASES_MAX {
@@ -191,11 +186,11 @@ impl Source {
     /// Releases the snapshots and the log of readers that have gone silent. Ends when none is left, or at once if another call does
     /// the work.
     pub async fn forget_snapshots(&self) {
-        let mut is_needed = !std::mem::replace(&mut self.retained().is_watched, true);
+        let mut is_needed = !std::mem::replace(&mut self.retained.lock().is_watched, true);
         while is_needed {
             sleep(EXPIRE_EVERY).await;
             let has_expired;
-            (has_expired, is_needed) = self.retained().expire();
+            (has_expired, is_needed) = self.retained.lock().expire();
             if has_expired {
                 let engine = self.engine().clone();
                 tokio::task::spawn_blocking(move || engine.prune_log());

@@ -8,7 +8,7 @@ use std::{
 use super::rules::Permissions;
 use crate::{
     node::{access::Pass, users::User},
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 type ByName = HashMap<String, (Weak<User>, Arc<Permissions>)>;
@@ -20,21 +20,17 @@ impl PermissionCache {
     pub fn of(&self, pass: &Pass) -> Arc<Permissions> {
         let Some(user) = pass.user() else { return Arc::new(Permissions::of_key(pass.grant().clone())) };
         let name = &pass.grant().name;
-        if let Some((_, known)) = self.lock().get(name).filter(|(of, _)| of.as_ptr() == Arc::as_ptr(user)) {
+        if let Some((_, known)) = self.0.lock().get(name).filter(|(of, _)| of.as_ptr() == Arc::as_ptr(user)) {
             return known.clone();
         }
         let parsed = Arc::new(Permissions::of_user(name, user));
-        self.lock().insert(name.clone(), (Arc::downgrade(user), parsed.clone()));
+        self.0.lock().insert(name.clone(), (Arc::downgrade(user), parsed.clone()));
         parsed
     }
 
     /// Drops the entries of users that no longer exist.
     pub fn prune(&self) {
-        self.lock().retain(|_, (user, _)| user.strong_count() > 0);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ByName> {
-        self.0.lock()
+        self.0.lock().retain(|_, (user, _)| user.strong_count() > 0);
     }
 }
 

@@ -5,11 +5,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-use crate::{
-    node::UnixMillis,
-    resp::wire::reply::Reply,
-    sync::{Mutex, MutexGuard},
-};
+use crate::{node::UnixMillis, resp::wire::reply::Reply, sync::Mutex};
 
 /// A repeated refusal is added to an earlier entry if that is this recent, and among the last `GROUPED_AMONG` entries.
 const GROUPED_MS: u64 = 60_000;
@@ -55,7 +51,7 @@ impl Default for AclLog {
 impl AclLog {
     /// Records a refusal. `client` is the client's line in `CLIENT LIST`.
     pub fn add(&self, refusal: Refusal, client: String, UnixMillis(now): UnixMillis) {
-        let (entries, next_id) = &mut *self.lock();
+        let (entries, next_id) = &mut *self.entries.lock();
         let same = entries
             .iter()
             .take(GROUPED_AMONG)
@@ -76,11 +72,11 @@ impl AclLog {
     }
 
     pub fn reset(&self) {
-        self.lock().0.clear();
+        self.entries.lock().0.clear();
     }
 
     pub fn write(&self, count: usize, now: UnixMillis, reply: &mut Reply<'_>) {
-        let entries = &self.lock().0;
+        let entries = &self.entries.lock().0;
         reply.array(entries.len().min(count));
         for Entry { refusal, client, id, count, created, updated } in entries.iter().take(count) {
             reply.map(10);
@@ -99,9 +95,5 @@ impl AclLog {
                 reply.int(number.cast_signed());
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (VecDeque<Entry>, u64)> {
-        self.entries.lock()
     }
 }

@@ -24,7 +24,7 @@ use crate::{
         client::Client,
         events::{channels::may_hear, sentinel::is_of_sentinel},
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// The channel on which a client of RESP2 gets invalidations.
@@ -189,17 +189,13 @@ impl Hub {
         Hub { guards_sentinel, ..Hub::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub fn subscribe(&self, kind: Kind, name: &[u8], mailbox: Mailbox) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.of(kind).entry(name.into()).or_default().insert(mailbox.client.id, mailbox);
     }
 
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: &Client) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(subscribers) = state.of(kind).get_mut(name) {
             subscribers.remove(&client.id);
             if subscribers.is_empty() {
@@ -210,20 +206,20 @@ impl Hub {
 
     /// Sends every command to this connection from now on.
     pub fn monitor(&self, mailbox: &Mailbox) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.monitors.insert(mailbox.client.id, mailbox.clone());
         self.monitors.store(state.monitors.len(), Ordering::Relaxed);
     }
 
     pub fn end_monitor(&self, client: &Client) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.monitors.remove(&client.id);
         self.monitors.store(state.monitors.len(), Ordering::Relaxed);
     }
 
     /// Ends all subscriptions of a client, with a search of every channel. For a connection that ended with a panic.
     pub fn forget(&self, client: &Client) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for kind in Kind::ALL {
             state.of(kind).retain(|_, subscribers| {
                 subscribers.remove(&client.id);
@@ -241,33 +237,33 @@ impl Hub {
 
     pub fn show(&self, command: &str) {
         let command: Arc<str> = command.into();
-        self.lock().monitors.values().for_each(|mailbox| mailbox.send(Push::Command(command.clone())));
+        self.state.lock().monitors.values().for_each(|mailbox| mailbox.send(Push::Command(command.clone())));
     }
 
     /// The number of subscribers that a message would reach on this node.
     pub fn audience(&self, audience: Audience, channel: &[u8]) -> usize {
-        self.lock().matching(audience, channel).count()
+        self.state.lock().matching(audience, channel).count()
     }
 
     /// The channels with subscribers, all or those that match the pattern.
     pub fn channels(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
         let matching = |name: &&Arc<[u8]>| pattern.is_none_or(|pattern| glob::matches(pattern, name));
-        self.lock().of(kind).keys().filter(matching).cloned().collect()
+        self.state.lock().of(kind).keys().filter(matching).cloned().collect()
     }
 
     /// The number of subscribers to a channel by its name.
     pub fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
-        self.lock().of(kind).get(channel).map_or(0, HashMap::len)
+        self.state.lock().of(kind).get(channel).map_or(0, HashMap::len)
     }
 
     /// The mailbox of a client, if that has subscribed to the channel.
     pub fn subscriber(&self, channel: &[u8], id: u64) -> Option<Mailbox> {
-        self.lock().channels.get(channel)?.get(&id).cloned()
+        self.state.lock().channels.get(channel)?.get(&id).cloned()
     }
 
     /// Disconnects the clients that have one of the chosen subscriptions.
     pub fn disconnect_if(&self, why: &str, is_chosen: impl Fn(Kind, &[u8]) -> bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for kind in Kind::ALL {
             let chosen = state.of(kind).iter().filter(|(name, _)| is_chosen(kind, name));
             for Mailbox { client, .. } in chosen.flat_map(|(_, subscribers)| subscribers.values()) {
@@ -281,14 +277,14 @@ impl Hub {
 
     /// The numbers of channels and of patterns with subscribers.
     pub fn counts(&self) -> (usize, usize) {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.channels.len(), state.patterns.len())
     }
 
     /// Sends a message to its subscribers, whatever its channel. Returns their number.
     pub fn announce(&self, message: &Message) -> usize {
         let mut count = 0;
-        for (pattern, mailbox) in self.lock().matching(message.audience, &message.channel) {
+        for (pattern, mailbox) in self.state.lock().matching(message.audience, &message.channel) {
             mailbox.send(Push::Message { pattern: pattern.cloned(), message: message.clone() });
             count += 1;
         }

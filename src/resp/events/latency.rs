@@ -9,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{
-    node::UnixMillis,
-    sync::{Mutex, MutexGuard},
-};
+use crate::{node::UnixMillis, sync::Mutex};
 
 /// Seconds of each event that are kept.
 const SAMPLES_MAX: usize = 160;
@@ -60,7 +57,7 @@ impl Latency {
             return;
         }
         let at_secs = now.0 / 1000;
-        let mut events = self.lock();
+        let mut events = self.events.lock();
         let series = events.entry(event).or_default();
         series.max_millis = series.max_millis.max(millis);
         match series.samples.back_mut() {
@@ -76,19 +73,15 @@ impl Latency {
 
     /// Every event with spikes, and its samples.
     pub fn events(&self) -> Vec<(&'static str, Series)> {
-        self.lock().iter().map(|(event, series)| (*event, series.clone())).collect()
+        self.events.lock().iter().map(|(event, series)| (*event, series.clone())).collect()
     }
 
     /// Removes the named events. Returns their number.
     pub fn reset(&self, is_named: impl Fn(&str) -> bool) -> usize {
-        let mut events = self.lock();
+        let mut events = self.events.lock();
         let before = events.len();
         events.retain(|event, _| !is_named(event));
         before - events.len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Series>> {
-        self.events.lock()
     }
 }
 

@@ -14,7 +14,7 @@ use super::hub::{Hub, INVALIDATE, Mailbox, Push};
 use crate::{
     node::{Key, Lsn},
     resp::acl::rules::Permissions,
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// The memory for the keys of all clients. Beyond it an eighth of them is invalidated.
@@ -100,10 +100,6 @@ impl Tracking {
         Tracking { state: Mutex::default(), is_on: AtomicBool::new(false), hub }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Whether any client tracks.
     pub fn is_on(&self) -> bool {
         self.is_on.load(Ordering::SeqCst)
@@ -111,7 +107,7 @@ impl Tracking {
 
     /// Begins to track for a client, or changes its mode.
     pub fn begin(&self, id: u64, mode: Mode, mailbox: Mailbox, permissions: Arc<Permissions>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if mode.is_broadcast && !state.broadcast.contains(&id) {
             state.broadcast.push(id);
         }
@@ -121,7 +117,7 @@ impl Tracking {
 
     /// Stops tracking for a client. Its keys stay until they change, or until the last client stops.
     pub fn end(&self, id: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.trackers.remove(&id);
         state.broadcast.retain(|other| *other != id);
         if state.trackers.is_empty() {
@@ -132,18 +128,18 @@ impl Tracking {
 
     /// Whether the last invalidation for a client failed to find its redirect target.
     pub fn is_broken(&self, id: u64) -> bool {
-        self.lock().trackers.get(&id).is_some_and(|tracker| tracker.is_broken)
+        self.state.lock().trackers.get(&id).is_some_and(|tracker| tracker.is_broken)
     }
 
     /// The numbers of clients and of keys.
     pub fn counts(&self) -> (usize, usize) {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.trackers.len(), state.keys.len())
     }
 
     /// Notes keys that a client is about to read.
     pub fn note(&self, id: u64, keys: &[&[u8]]) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         for key in keys {
             // Evicts before the key is added, because an invalidation must not precede its read.
             if state.bytes > BYTES_MAX {
@@ -170,7 +166,7 @@ impl Tracking {
         if !self.is_on() {
             return;
         }
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         if let Some((name, clients)) = state.keys.remove_entry(key.bytes) {
             state.bytes -= cost(&name, clients.len());
             state.tell(&self.hub, &name, &clients, writer);
@@ -197,7 +193,7 @@ impl Tracking {
         if !self.is_on() {
             return;
         }
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         let is_repeated = std::mem::replace(&mut state.flushed_at, flush) == flush
             && flush.is_some_and(|lsn| lsn > Lsn::ZERO);
         if !is_repeated || !state.keys.is_empty() {

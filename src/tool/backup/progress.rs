@@ -10,7 +10,7 @@ use crate::{
         lease::{BackupProgress, Lease, Terms},
         peer::Peer,
     },
-    sync::{Mutex, MutexGuard},
+    sync::Mutex,
 };
 
 /// What a backup or a restore is doing.
@@ -82,13 +82,9 @@ impl<'a> Progress<'a> {
 pub(super) struct Leases(Mutex<BTreeMap<u16, (Address, Lease)>>);
 
 impl Leases {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u16, (Address, Lease)>> {
-        self.0.lock()
-    }
-
     /// Keeps the log of a set on this node, instead of an earlier source.
     pub fn keep_log(&self, set: u16, source: Peer) {
-        let (mut leases, node) = (self.lock(), source.address().clone());
+        let (mut leases, node) = (self.0.lock(), source.address().clone());
         if leases.get(&set).is_none_or(|(known, _)| *known != node) {
             let terms = Terms { backup: Some(BackupProgress::default()), ..Terms::default() };
             leases.insert(set, (node, Lease::begin(source, terms)));
@@ -96,7 +92,7 @@ impl Leases {
     }
 
     pub fn keep_snapshot(&self, node: &Address, begin: Lsn) {
-        for (_, lease) in self.lock().values().filter(|(known, _)| known == node) {
+        for (_, lease) in self.0.lock().values().filter(|(known, _)| known == node) {
             lease.change(|terms| terms.snapshot = Some(begin));
         }
     }
@@ -107,13 +103,13 @@ impl Leases {
     }
 
     fn report(&self, change: impl Fn(&mut BackupProgress)) {
-        for (_, lease) in self.lock().values() {
+        for (_, lease) in self.0.lock().values() {
             lease.change(|terms| terms.backup.iter_mut().for_each(&change));
         }
     }
 
     pub fn end(&self) {
-        std::mem::take(&mut *self.lock()).into_values().for_each(|(_, lease)| lease.end());
+        std::mem::take(&mut *self.0.lock()).into_values().for_each(|(_, lease)| lease.end());
     }
 }
 

@@ -24,7 +24,7 @@ impl Consensus {
     pub fn note_gone(&self, id: u64) {
         let vote = self.vote();
         if vote.committed && vote.leader_id.voted_for == id {
-            self.heard().gone = Some(vote);
+            self.heard.lock().gone = Some(vote);
             self.leader_gone.notify_one();
         }
     }
@@ -35,7 +35,7 @@ impl Consensus {
 
     /// When the vote holdoff ends, if the leader is gone.
     fn free_at(&self) -> Option<Instant> {
-        let (vote, heard) = (self.vote(), self.heard());
+        let (vote, heard) = (self.vote(), self.heard.lock());
         (heard.gone == Some(vote)).then(|| heard.at.unwrap_or(self.started) + VOTE_HOLDOFF)
     }
 
@@ -95,7 +95,7 @@ impl Consensus {
 
     /// Campaigns if a majority grants a pre-vote.
     async fn try_early(&self) {
-        self.heard().campaigned_at.get_or_insert_with(Instant::now);
+        self.heard.lock().campaigned_at.get_or_insert_with(Instant::now);
         let vote = Vote::new(self.term() + 1, self.id());
         let request = Request::PreVote(VoteRequest::new(vote, self.log.last())).encode();
         if self.majority_grants(&request).await {

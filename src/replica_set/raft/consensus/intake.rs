@@ -45,14 +45,14 @@ impl Consensus {
 
     /// Notes that entries are arriving.
     pub fn note_entries(&self) {
-        self.heard().entries_at = Some(Instant::now());
+        self.heard.lock().entries_at = Some(Instant::now());
     }
 
     /// The time since this member last received or stored entries.
     pub fn idle(&self) -> Duration {
         match self.disk().is_busy {
             true => Duration::ZERO,
-            false => self.heard().entries_at.unwrap_or(self.started).elapsed(),
+            false => self.heard.lock().entries_at.unwrap_or(self.started).elapsed(),
         }
     }
 
@@ -94,7 +94,7 @@ impl Consensus {
         let _turn = self.holdoff.lock().await;
         // A leader that was frozen may not know yet that it was replaced.
         if request.vote >= self.raft.metrics().borrow_watched().vote {
-            let (now, mut heard) = (Instant::now(), self.heard());
+            let (now, mut heard) = (Instant::now(), self.heard.lock());
             (heard.at, heard.campaigned_at, heard.deferred_at, heard.gone) = (Some(now), None, None, None);
             // A new leader does not know yet what was committed before it.
             let is_known = |at: &LogId| at.leader_id.term == request.vote.leader_id.term;

@@ -101,7 +101,7 @@ impl Consensus {
                 let now = metrics.borrow_watched();
                 (now.state, now.current_term)
             };
-            let (now, heard) = (Instant::now(), self.heard().at);
+            let (now, heard) = (Instant::now(), self.heard.lock().at);
             let is_new_term = std::mem::replace(&mut term, current_term) != current_term;
             let has_heard = std::mem::replace(&mut heard_at, heard) != heard;
             if state == ServerState::Leader || has_heard {
@@ -128,7 +128,7 @@ impl Consensus {
             // `wait` is at least the jitter, so the sum is at least an election timeout.
             let delay = if holds_back { timing.election - timing.jitter() } else { Duration::ZERO };
             if now >= since + wait + delay && !self.is_deferred() && self.may_lead() {
-                self.heard().campaigned_at.get_or_insert(now);
+                self.heard.lock().campaigned_at.get_or_insert(now);
                 let has_votes = asks_ahead && self.collect_votes_early(term, heard).await;
                 // Without a pre-vote, openraft ignores a holdoff that has begun meanwhile.
                 let _turn = self.holdoff.lock().await;
@@ -153,7 +153,7 @@ impl Consensus {
 
     /// Whether no new term has begun, and no leader was heard again.
     fn is_unchanged(&self, term: u64, heard_at: Option<Instant>) -> bool {
-        self.term() == term && self.heard().at == heard_at
+        self.term() == term && self.heard.lock().at == heard_at
     }
 
     /// Lets a majority save its votes for the next term before this member campaigns in it. A request for a vote fails after an
@@ -197,14 +197,14 @@ impl Consensus {
 
     /// Whether this member has just granted a pre-vote, and lets that candidate go first.
     pub(super) fn is_deferred(&self) -> bool {
-        self.heard().deferred_at.is_some_and(|at| at.elapsed() < self.timing.jitter())
+        self.heard.lock().deferred_at.is_some_and(|at| at.elapsed() < self.timing.jitter())
     }
 
     /// Answers a pre-vote. On a long link the first campaigns of two followers often cross, and would split the vote. So one that
     /// has granted a pre-vote waits a moment, and of two that have asked, the one with the lower id refuses. Each does that once, so
     /// neither can block an election.
     pub(super) async fn pre_vote(&self, request: VoteRequest<Types>) -> Result<VoteResponse<Types>, String> {
-        let is_asking = self.heard().campaigned_at.is_some_and(|at| at.elapsed() < self.timing.jitter());
+        let is_asking = self.heard.lock().campaigned_at.is_some_and(|at| at.elapsed() < self.timing.jitter());
         let is_as_long = request.last_log_id.map_or(0, |last| last.index) == self.last_index();
         if is_asking && is_as_long && self.id() < request.vote.leader_id.voted_for {
             return Err("this member campaigns itself".to_owned());
@@ -214,7 +214,7 @@ impl Consensus {
             None => self.raft.pre_vote(request).await.map_err(|error| error.to_string())?,
         };
         if answer.vote_granted {
-            self.heard().deferred_at.get_or_insert_with(Instant::now);
+            self.heard.lock().deferred_at.get_or_insert_with(Instant::now);
         }
         Ok(answer)
     }

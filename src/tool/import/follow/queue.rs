@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Mutex};
 
 /// The size of each file. A file is deleted when it has been read.
 const FILE_LEN: u64 = 64 << 20;
@@ -33,15 +33,11 @@ impl State {
 pub(super) struct Queue(Mutex<State>, Condvar);
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     pub fn push(&self, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.files.back().is_none_or(|(_, len)| *len >= FILE_LEN) {
             state.files.push_back((Arc::new(tempfile::tempfile()?), 0));
         }
@@ -54,18 +50,18 @@ impl Queue {
 
     /// Closes the queue. The reader gets the remaining bytes, and then end of file.
     pub fn close(&self) {
-        self.lock().is_closed = true;
+        self.0.lock().is_closed = true;
         self.1.notify_one();
     }
 
     pub fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.0.lock().is_empty()
     }
 }
 
 impl Read for &Queue {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut state = self.1.wait_while(self.lock(), |state| state.is_empty() && !state.is_closed);
+        let mut state = self.1.wait_while(self.0.lock(), |state| state.is_empty() && !state.is_closed);
         if state.is_empty() {
             return Ok(0);
         }
@@ -94,6 +90,6 @@ mod tests {
             (&queue).read_exact(&mut piece).unwrap();
             assert!(piece == vec![byte; piece.len()]);
         }
-        assert_eq!(((&queue).read(&mut piece).unwrap(), queue.lock().files.len()), (0, 1));
+        assert_eq!(((&queue).read(&mut piece).unwrap(), queue.0.lock().files.len()), (0, 1));
     }
 }
