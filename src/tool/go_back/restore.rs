@@ -17,10 +17,10 @@ use crate::{
         import::{
             connection::{Connection, Trouble},
             follow::shards::Source,
+            name::format_name,
             source::{Keys, field},
             spool::Spool,
             upload::stage_elements,
-            writes::format_name,
         },
     },
 };

@@ -10,6 +10,7 @@ use emberkeep_storage::{
     stream::{Consumer, Pending, Record, StreamId},
 };
 
+use super::name::format_name;
 use crate::node::export::Part;
 
 /// What the earlier parts of a stream have declared.
@@ -37,7 +38,7 @@ impl Declared {
                 let mut seen = HashSet::new();
                 let repeated = elements.find(|element| !seen.insert(element.name));
                 repeated.map_or(Ok(()), |element| {
-                    Err(format!("the element {} is repeated", format_name(element.name)))
+                    Err(format!("the element \"{}\" is repeated", format_name(element.name)))
                 })
             }
             _ => Ok(()),
@@ -55,7 +56,7 @@ impl Declared {
             Record::Consumer(Consumer { group, .. }) | Record::Pending(Pending { group, .. }) => {
                 if !self.groups.contains(&self.hasher.hash_one(group)) {
                     return Err(format!(
-                        "the group {} is not declared before its consumers",
+                        "the group \"{}\" is not declared before its consumers",
                         format_name(group)
                     ));
                 }
@@ -63,8 +64,4 @@ impl Declared {
         }
         Ok(())
     }
-}
-
-fn format_name(name: &[u8]) -> String {
-    format!("\"{}\"", name[..name.len().min(60)].escape_ascii())
 }

@@ -46,6 +46,7 @@ pub(crate) mod follow;
 mod input;
 pub(crate) mod interrupt;
 pub(super) mod libraries;
+pub(super) mod name;
 pub mod origin;
 mod page;
 mod refusal;

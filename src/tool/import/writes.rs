@@ -8,7 +8,10 @@ use std::{
 use emberkeep_client::resp::write_command;
 use emberkeep_storage::limits::DEADLINE_MAX;
 
-use super::input::{Entry, Value, next_of_rdb};
+use super::{
+    input::{Entry, Value, next_of_rdb},
+    name::format_name,
+};
 use crate::{
     node::{DATABASES, export::Part},
     rdb,
@@ -142,10 +145,6 @@ impl std::fmt::Display for Write {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} \"{}\" in database {}", format_name(self.word(0)), format_name(self.key()), self.db)
     }
-}
-
-pub(crate) fn format_name(name: &[u8]) -> impl std::fmt::Display {
-    name[..name.len().min(100)].escape_ascii()
 }
 
 /// The state of a stream of commands.

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     node::text::decode64,
-    tool::import::{connection::Trouble, writes::format_name},
+    tool::import::{connection::Trouble, name::format_name},
 };
 
 /// Keys are compared together while they have at most this size.

@@ -9,7 +9,7 @@ use crate::tool::{
     import::{
         address::Address,
         connection::{Connection, Trouble},
-        writes::format_name,
+        name::format_name,
     },
     progress::say,
 };

@@ -24,8 +24,8 @@ use crate::{
     tool::{
         import::{
             connection::{Connection, Trouble},
+            name::format_name,
             stream::{bytes, field, items},
-            writes::format_name,
         },
         progress::{Bar, Unit},
     },
