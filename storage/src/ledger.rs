@@ -30,9 +30,9 @@
 //! which records where the ledger ends. Each start, purge and [`Ledger::save_state`] does that. So save the
 //! state before an orderly stop.
 //!
-//! The ledger allocates its disk space in advance. So a member still stores entries after other files have filled its disk.
-//!
-//! Not here: the bytes (`format::ledger`), and what the entries mean.
+//! Not here: the bytes (`format::ledger`), the files for later segments (`spares`), and what the entries mean.
+
+mod spares;
 
 use std::{
     collections::VecDeque,
@@ -41,6 +41,7 @@ use std::{
     sync::Arc,
 };
 
+use self::spares::Spares;
 pub use crate::format::ledger::{Entry, EntryRef, Place};
 use crate::{
     error::{Error, ErrorKind, Result},
@@ -58,18 +59,11 @@ use crate::{
     manifest::{read_generation, write_generation},
     random::{Random, os_seed},
     vfs::{DirEntry, File, Mapped, OpenMode, Vfs},
-    wal::{
-        blocks::Blocks,
-        segment::{Spare, create_spare, write_zeros},
-    },
+    wal::{blocks::Blocks, segment::Spare},
 };
 
 /// Length of a segment. A longer record gets a segment of its own.
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// On a nearly full disk a segment has one part in this many of that length. Without one a restarted member could not even delete.
-const SHORT_PART: u64 = 16;
-/// Number of files that are kept for later segments.
-const SPARES_MAX: usize = 2;
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
 const FILES_MIN: usize = 5;
 /// With this much free space, the segments of earlier starts do not reduce the reserve.
@@ -94,7 +88,6 @@ pub struct Found {
 pub struct Ledger {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
-    segment_bytes: u64,
     halt: Halt,
     /// What the next save writes; `end` is where the next record begins.
     state: State,
@@ -107,12 +100,7 @@ pub struct Ledger {
     active: Option<Arc<dyn File>>,
     /// Appends to it.
     blocks: Blocks,
-    /// Files of the length of a segment whose bytes mean nothing.
-    spares: Vec<PathBuf>,
-    /// Further files of that length. Their blocks are allocated, and perhaps not written yet.
-    reserve: Vec<PathBuf>,
-    /// The number of files that it keeps at least: segments, spares and the reserve.
-    files_min: usize,
+    spares: Spares,
     /// The checksum of the last record.
     crc: u32,
     /// The index of the last entry, purged or not.
@@ -139,9 +127,10 @@ impl Ledger {
         let is_ample = vfs.free_space(data_dir).is_ok_and(|free| free >= AMPLE_BYTES);
         let (mut ledger, found) =
             Self::open_with(vfs, data_dir, SEGMENT_BYTES, Random::from_seed(seed).next_u64())?;
-        ledger.files_min = FILES_MIN;
+        ledger.spares.files_min = FILES_MIN;
+        let segments = ledger.segments.len();
         // Each start begins a segment, so the earlier ones may be nearly empty, and yet take no more records.
-        ledger.fill_reserve(if is_ample { ledger.segments.len().saturating_sub(1) } else { 0 });
+        ledger.spares.fill_reserve(segments, if is_ample { segments.saturating_sub(1) } else { 0 });
         Ok((ledger, found))
     }
 
@@ -162,19 +151,7 @@ impl Ledger {
         let (mut ledger, entries, unneeded) = Ledger::read(vfs, dir, files, segment_bytes, salt)?;
         // The state may be in the page cache only. Saving makes it durable, and records the end that was found.
         ledger.save()?;
-        for file in unneeded {
-            let is_reserve = file_name::is_spare(&file.name) && file.name != file_name::spare(segment_bytes);
-            match ledger.dir.join(&file.name) {
-                path if is_reserve && file.len == segment_bytes => ledger.reserve.push(path),
-                path => ledger.retire(path, file.len)?,
-            }
-        }
-        // Prepares the next segment. If the disk is full, the append that needs the segment reports it.
-        if ledger.spares.is_empty()
-            && let Ok(spare) = ledger.take_spare(segment_bytes)
-        {
-            ledger.spares.push(spare.path);
-        }
+        ledger.spares.adopt(unneeded, ledger.segments.len())?;
         let found = Found { state: ledger.state.content.clone(), purged: ledger.state.purged, entries };
         Ok((ledger, found))
     }
@@ -203,9 +180,9 @@ impl Ledger {
             (0, 0, State { salt, first_segment: 1, end, purged: None, content: Vec::new() })
         });
         let mut ledger = Ledger {
+            spares: Spares::new(vfs.clone(), dir.clone(), segment_bytes),
             vfs,
             dir,
-            segment_bytes,
             halt: Halt::default(),
             last: state.purged.map(|purged| purged.index),
             state,
@@ -214,9 +191,6 @@ impl Ledger {
             segments: VecDeque::new(),
             active: None,
             blocks: Blocks::new(0),
-            spares: Vec::new(),
-            reserve: Vec::new(),
-            files_min: 0,
             crc: 0,
         };
         let (mut needed, mut unneeded) = (Vec::new(), Vec::new());
@@ -370,11 +344,11 @@ impl Ledger {
         let room =
             self.segments.back().map_or(0, |segment| segment.len.saturating_sub(self.state.end.offset));
         let needs_segment = self.active.is_none() || len > room;
-        let written = match needs_segment.then(|| self.take_spare(LEDGER_HEADER_LEN as u64 + len)).transpose()
-        {
-            Err(e) if e.kind() == ErrorKind::DiskFull => return Err(e),
-            spare => spare.and_then(|spare| self.write_to(spare, first, entries)),
-        };
+        let written =
+            match needs_segment.then(|| self.spares.take(LEDGER_HEADER_LEN as u64 + len)).transpose() {
+                Err(e) if e.kind() == ErrorKind::DiskFull => return Err(e),
+                spare => spare.and_then(|spare| self.write_to(spare, first, entries)),
+            };
         self.halt_on_error(written)
     }
 
@@ -452,102 +426,10 @@ impl Ledger {
         self.state.first_segment += unneeded as u64;
         self.save().inspect_err(|_| self.state.first_segment -= unneeded as u64)?;
         for segment in self.segments.drain(..unneeded).collect::<Vec<_>>() {
-            self.retire(self.path(segment.number), segment.len)?;
+            self.spares.retire(self.path(segment.number), segment.len, self.segments.len())?;
         }
-        self.fill_reserve(0);
+        self.spares.fill_reserve(self.segments.len(), 0);
         Ok(())
-    }
-
-    fn files(&self) -> usize {
-        self.segments.len() + self.spares.len() + self.reserve.len()
-    }
-
-    /// Allocates files until the ledger has `extra` more than its minimum. A failure is left to the append that needs the file.
-    fn fill_reserve(&mut self, extra: usize) {
-        for number in 0..self.files_min + extra {
-            if self.files() >= self.files_min + extra {
-                return;
-            }
-            let path = self.dir.join(file_name::spare(number as u64));
-            if !self.spares.contains(&path) && !self.reserve.contains(&path) {
-                let Ok(spare) = create_spare(&*self.vfs, path, self.segment_bytes, false, None) else {
-                    return;
-                };
-                self.reserve.push(spare.path);
-            }
-        }
-    }
-
-    /// Keeps an unneeded file as a spare, or removes it.
-    fn retire(&mut self, path: PathBuf, len: u64) -> Result<()> {
-        if len == self.segment_bytes && self.spares.len() < SPARES_MAX {
-            self.spares.push(path);
-            return Ok(());
-        }
-        if len == self.segment_bytes && self.files() < self.files_min {
-            self.reserve.push(path);
-            return Ok(());
-        }
-        self.remove(&path)
-    }
-
-    fn remove(&self, path: &Path) -> Result<()> {
-        let removed = self.vfs.remove_file(path);
-        removed.map_err(|e| Error::io(format!("cannot remove a used segment file={}", path.display()), e))
-    }
-
-    /// A file with room for `len` bytes.
-    fn take_spare(&mut self, len: u64) -> Result<Spare> {
-        if len > self.segment_bytes {
-            return self.create_long(len);
-        }
-        let capacity = self.segment_bytes;
-        if self.spares.is_empty()
-            && let Some(path) = self.reserve.last()
-        {
-            // Syncs are faster on blocks that were written before.
-            let file = self.open_spare(path)?;
-            write_zeros(&*file, 0..capacity, None).and_then(|()| file.sync_data()).map_err(|e| {
-                Error::io(format!("cannot prepare a spare segment file={}", path.display()), e)
-            })?;
-            self.spares.extend(self.reserve.pop());
-        }
-        let Some(path) = self.spares.pop() else {
-            let short = capacity / SHORT_PART;
-            return match self.create(capacity) {
-                Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => self.create(short),
-                created => created,
-            };
-        };
-        Ok(Spare { file: self.open_spare(&path)?, path, capacity })
-    }
-
-    /// A file for a record that is longer than a segment. On a full disk it takes the space of unused files.
-    fn create_long(&mut self, len: u64) -> Result<Spare> {
-        let needed = len.div_ceil(self.segment_bytes) as usize;
-        match self.create(len) {
-            Err(e) if e.kind() == ErrorKind::DiskFull && needed <= self.reserve.len() + self.spares.len() => {
-                let unused = std::iter::from_fn(|| self.reserve.pop().or_else(|| self.spares.pop()));
-                let unused: Vec<_> = unused.take(needed).collect();
-                unused.iter().try_for_each(|path| self.remove(path))?;
-                // Some file systems free the blocks only when the removal is durable.
-                self.vfs.sync_dir(&self.dir).map_err(|e| {
-                    Error::io(format!("cannot sync the ledger dir={}", self.dir.display()), e)
-                })?;
-                self.create(len)
-            }
-            created => created,
-        }
-    }
-
-    /// Creates a file that is named after its length, which no other spare has. Zeros would double the cost of a long record.
-    fn create(&self, len: u64) -> Result<Spare> {
-        create_spare(&*self.vfs, self.dir.join(file_name::spare(len)), len, len <= self.segment_bytes, None)
-    }
-
-    fn open_spare(&self, path: &Path) -> Result<Arc<dyn File>> {
-        let opened = self.vfs.open(path, OpenMode::ReadWrite);
-        opened.map_err(|e| Error::io(format!("cannot open a spare segment file={}", path.display()), e))
     }
 
     // ---- recovery: changes nothing on the disk ----

@@ -1,6 +1,6 @@
 //! The ledger on a disk whose power may fail at every operation.
 
-use super::*;
+use super::{spares::SPARES_MAX, *};
 use crate::sim::{
     choice::{Choice, Plan},
     disk::SimDisk,
@@ -60,8 +60,8 @@ fn the_reserve_takes_short_and_long_records_after_other_files_have_filled_the_di
     let disk = empty_disk();
     let open = || Ledger::open_with(Arc::new(disk.clone()), Path::new(DIR), 64 << 10, 1).unwrap();
     let (mut ledger, _) = open();
-    ledger.files_min = 5;
-    ledger.fill_reserve(0);
+    ledger.spares.files_min = 5;
+    ledger.spares.fill_reserve(ledger.segments.len(), 0);
     disk.set_capacity(Some(disk.tree().iter().map(|(_, len)| len).sum()));
     for (index, len) in (1..).zip([60_000, 60_000, 100_000, 60_000]) {
         ledger.append(&[entry(index, len)]).unwrap();
