@@ -194,3 +194,31 @@ fn a_lower_limit_evicts_no_more_than_it_must() {
     assert!((2450..=2500).contains(&engine.stats().items), "{}", engine.stats().items);
     engine.check();
 }
+
+/// Regression: a write evicted until the tombstones fitted too, and each eviction left another one.
+#[test]
+fn writes_do_not_empty_a_cache_of_small_entries_to_make_room_for_tombstones() {
+    let lab = Lab::new(Settings {
+        max_bytes: Some(8 << 20),
+        max_items: None,
+        segment_bytes: 16 << 20,
+        staging_bytes: 16 << 20,
+        checkpoint_bytes: 1 << 30,
+        ..small(Fsync::Never)
+    });
+    let engine = lab.open().unwrap();
+    let mut most = 0;
+    for key in 0..150_000 {
+        while let Err(error) = put(&engine, key) {
+            assert_eq!(error.kind(), ErrorKind::Overloaded);
+            engine.position().wait().unwrap();
+        }
+        if key % 100 == 0 {
+            let items = engine.stats().items;
+            most = items.max(most);
+            assert!(items >= most * 85 / 100, "{items} of {most}");
+        }
+    }
+    assert!(engine.stats().evictions > 20_000);
+    engine.check();
+}

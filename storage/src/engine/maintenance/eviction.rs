@@ -27,6 +27,10 @@ const VICTIMS_AHEAD_MAX: usize = 8;
 /// A stripe evicts ahead of need only if it holds at least its share, less one part in this many. Otherwise
 /// small stripes would keep shrinking.
 const SHARE_TOLERANCE: u64 = 16;
+/// A write evicts up to one part in this many of the limit in place of tombstones, before it waits for a sync.
+const GAP_PART: u64 = 32;
+/// In a small cache it evicts up to this many bytes, so that syncs stay rare.
+const GAP_BYTES_MIN: u64 = 1 << 20;
 
 /// From this size on, it is worth visiting every stripe to see whether eviction can help a write.
 pub(crate) const LARGE_NEED: u64 = 64 << 10;
@@ -54,16 +58,18 @@ impl Core {
     ) -> bool {
         let budget = self.index.budget();
         let ahead = self.ahead(stripe, need);
+        let gap = self.gap_max(need);
         stripe.sort_deadlines(now);
         let mut victims = Vec::new();
         let mut key_bytes = 0;
         let mut limit = Limit::Bytes;
         while key_bytes < REMOVAL_KEYS_MAX && !stripe.is_importing() && !self.is_hopeless(need) {
-            // Without a write that waits, the next sync frees the tombstones. Evicting for them would only make more of them.
-            let must = budget.lacks(need)
-                && (need != Need::default()
-                    || budget.over_without_tombstones(0, 0)
-                    || budget.over_unspillable(need));
+            if !budget.over_without_tombstones(need.bytes.saturating_add(gap), need.items)
+                && !budget.over_unspillable(need)
+            {
+                break;
+            }
+            let must = budget.lacks(need);
             let may = victims.len() < VICTIMS_AHEAD_MAX
                 && ahead > 0
                 && budget.over_bytes(need.bytes.saturating_add(ahead));
@@ -82,6 +88,15 @@ impl Core {
             self.counters.evictions.add(stripe.eviction(), limit, victims.len() as u64);
         }
         !budget.lacks(need)
+    }
+
+    /// How far eviction may take the live entries below the limit. If room is still lacking then, tombstones have it, and the next
+    /// sync frees them. The tombstone of a small entry is nearly as large as the entry, so evicting for them could empty the cache.
+    fn gap_max(&self, need: Need) -> u64 {
+        match self.index.budget().max_bytes() {
+            Some(max) if need != Need::default() => (max / GAP_PART).max(GAP_BYTES_MIN),
+            _ => 0,
+        }
     }
 
     /// Bytes to free beyond what this write needs, so that the next writes find room. Zero unless the limit
