@@ -2,11 +2,14 @@
 
 use std::{
     fs::{self, File},
+    io::Write,
+    process::Command,
+    thread,
     time::{Duration, UNIX_EPOCH},
 };
 
 use super::{commands, refused, site, spawn, start, write_dump};
-use crate::support::{Site, wait::eventually};
+use crate::support::{Site, process::Run, wait::eventually};
 
 fn dump(site: &Site, value: &str) {
     write_dump(site, [("k", value, None), (value, "1", None)]);
@@ -136,11 +139,37 @@ fn a_kill_at_any_time_of_a_second_load_leaves_all_of_the_new_file() {
         if round > 0 {
             node.says("they replace the data");
         }
-        std::thread::sleep(Duration::from_millis(round * round));
+        thread::sleep(Duration::from_millis(round * round));
         node.kill();
         let node = start(&site, "");
         assert_eq!(node.say("DBSIZE"), format!(":{}", 2000 + round), "{}", node.output());
     }
+}
+
+/// Regression: after a second load had met a full disk and its file was moved away, the server started empty.
+#[test]
+fn an_incomplete_second_load_whose_file_is_gone_is_refused() {
+    let (site, flags) = (site(&[("appendonly.aof", &commands("SET k old"))]), "--appendonly yes");
+    let file = site.path("appendonly.aof");
+    start(&site, flags).stop();
+    site.remove("appendonly.aof");
+    // The pipe feeds the trial in memory, and then holds up the load itself.
+    Run::of(Command::new("mkfifo").arg(&file)).is(0, &[]);
+    let open_pipe = || {
+        let file = file.clone();
+        let opening = thread::spawn(|| File::create(file).unwrap());
+        eventually(|| opening.is_finished());
+        opening.join().unwrap()
+    };
+    let mut node = spawn(&site, flags);
+    open_pipe().write_all(commands("SET k new").as_bytes()).unwrap();
+    node.says("they replace the data");
+    let _pipe = open_pipe();
+    node.kill();
+    site.remove("appendonly.aof");
+    refused(&site, flags).is(2, &["has removed the earlier data"]);
+    fs::write(file, commands("SET k new")).unwrap();
+    assert_eq!(start(&site, flags).get("k").unwrap(), b"new");
 }
 
 #[test]

@@ -60,6 +60,9 @@ pub(super) fn load(
     load.claim_directory()?;
     let state = node.storage().read_note(NOTE).map_err(unusable_note)?;
     let (has_begun, is_done) = (state.as_deref() == Some(LOADING), state.as_deref() == Some(DONE));
+    if has_begun {
+        load.refuse_without_replacement()?;
+    }
     if has_begun && node.import_mode().is_importing() {
         return load.run(&settings.find()?);
     }
@@ -145,6 +148,20 @@ impl Load<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses to start empty if an incomplete load has removed the data of an earlier one, and its own files are gone.
+    fn refuse_without_replacement(&self) -> Result<()> {
+        let mode = self.node.import_mode();
+        let had_data = Baseline::stored(self.node).is_some_and(|earlier| !earlier.files.is_empty());
+        if had_data && (mode.is_importing() || mode.has_no_keys()) && self.settings.find()?.is_empty() {
+            return Err(Error::invalid(format!(
+                "an incomplete load has removed the earlier data, and the files of Redis are missing: put them back, or move {} \
+                 away to start empty",
+                self.node.data_dir().display()
+            )));
+        }
+        Ok(())
     }
 
     fn note(&self, text: &str) -> Result<()> {
