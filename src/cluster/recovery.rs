@@ -71,7 +71,7 @@ pub(crate) async fn coordinate(
     inquiry.check_refusals().map_err(Error::invalid)?;
     let found = Situation::of(zone, &own, &inquiry.answers).map_err(Error::invalid)?;
     found.check_lost().map_err(Error::invalid)?;
-    if let Some(why) = inquiry.starting.as_ref().filter(|_| !allows_missing) {
+    if let Some((_, why)) = inquiry.starting.last().filter(|_| !allows_missing) {
         return Err(Error::invalid(format!(
             "a node is starting, and may have later writes, so wait for it or stop it: {why}"
         )));

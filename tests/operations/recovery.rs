@@ -1,13 +1,13 @@
 //! The switch to another zone, and the recovery from the loss of one.
 
-use std::{fs, time::Duration};
+use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use emberkeep_client::slot_of;
 
 use crate::support::{
     Book, Cluster, Node, Security, Site, Writer,
     endpoint::{ONE, QUORUM, key_target},
-    process::Process,
+    process::{Process, Run},
     wait::{eventually, wait_for},
 };
 
@@ -114,8 +114,8 @@ fn a_founder_that_fails_before_its_first_write_does_not_replace_a_site_that_has_
     set.expect(&book);
 }
 
-#[test]
-fn a_founder_that_fails_before_another_survivor_has_joined_does_not_replace_a_site_that_has_returned() {
+/// Node 3 founds a set and is killed before node 4 has joined it. The east then returns, and takes a write.
+fn returned_behind_a_founder() -> (Cluster, Book) {
     let mut set = start(&Site::new(), 1, &TWO_SITES[..5], &[]);
     // The other survivor has the shorter log, so node 3 is the founder.
     set[4].kill();
@@ -128,6 +128,43 @@ fn a_founder_that_fails_before_another_survivor_has_joined_does_not_replace_a_si
     set[3].insist("PUT", &key_target("founded"), b"1");
     set[3].kill();
     bring_back_east(&mut set, &mut book);
+    (set, book)
+}
+
+/// Regression: the founder took old nodes that were loading their data for lost, and they then detached with their later writes.
+#[test]
+fn a_founder_that_restarts_does_not_replace_a_returned_site_that_is_starting() {
+    let (mut set, book) = returned_behind_a_founder();
+    (0..3).for_each(|node| set[node].kill());
+    let segments = [0, 1, 2].map(|node| start_without_end(&mut set[node]));
+    set[3].spawn();
+    let has_started = set[3].serves();
+    for (node, (segment, bytes)) in set.iter_mut().zip(segments) {
+        node.kill();
+        fs::remove_file(&segment).and_then(|()| fs::write(&segment, bytes)).unwrap();
+        node.spawn();
+    }
+    assert!(!has_started, "the founder serves, with returned={:?}", set[3].get("returned"));
+    // A supervisor restarts the node after this exit code.
+    set[3].end().is(5, &["an old node is starting"]);
+    set.expect(&book);
+}
+
+/// Starts a node with a pipe in place of a log segment, so that it keeps loading. Returns that segment and its bytes.
+fn start_without_end(node: &mut Node) -> (PathBuf, Vec<u8>) {
+    let files = fs::read_dir(node.data_dir.join("wal")).unwrap().map(|file| file.unwrap().path());
+    let segment = files.filter(|path| path.extension().is_some_and(|of| of == "wal")).max().unwrap();
+    let bytes = fs::read(&segment).unwrap();
+    fs::remove_file(&segment).unwrap();
+    Run::of(Command::new("mkfifo").arg(&segment)).is(0, &[]);
+    node.spawn();
+    eventually(|| node.client().ask("GET", "/readyz", &[], b"").is_ok_and(|reply| reply.status == 503));
+    (segment, bytes)
+}
+
+#[test]
+fn a_founder_that_fails_before_another_survivor_has_joined_does_not_replace_a_site_that_has_returned() {
+    let (mut set, book) = returned_behind_a_founder();
     // A supervisor would restart the node.
     for _ in 0..2 {
         set[3].refused().is(2, &["recovery is not complete", "is not lost any more"]);

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     node::{
         Node,
-        error::{Error, Result},
+        error::{Code, Error, Result},
         operations::{Kind, UNDO_AFTER},
         recovery::{Proposal, RecoveryPlan, Survivor},
         replication::show_id,
@@ -54,7 +54,8 @@ enum Outcome {
 /// thread.
 ///
 /// # Errors
-/// If the data directory cannot be read or written; `InvalidArgument` if it would replace a set that has returned.
+/// If the data directory cannot be read or written; `InvalidArgument` if it would replace a set that has returned; `Behind` if
+/// that is unknown, because an old node is starting.
 pub(crate) async fn settle(
     node: &Node,
     nodes: &dyn Nodes,
@@ -96,7 +97,7 @@ pub(crate) async fn settle(
         && has_formed(node)?
     {
         waiting(CHECKING.to_owned());
-        let answers = ask_old_nodes(nodes, &proposal).await.answers;
+        let answers = await_old_nodes(nodes, &proposal).await?;
         check_lost(&proposal.plan, &data_set_of(node)?, &answers).map_err(|why| {
             Error::invalid(format!(
                 "this member has founded a set whose recovery is not complete, and {why}. To keep the old set, move this \
@@ -154,6 +155,24 @@ async fn ask_old_nodes(nodes: &dyn Nodes, proposal: &Proposal) -> Inquiry {
         primary.take_if(|primary| primary != id && zones.get(primary).is_some_and(|its| its == zone));
     }
     inquiry
+}
+
+/// As [`ask_old_nodes`], but waits for those that are starting. They may have taken writes since the election of this founder.
+async fn await_old_nodes(nodes: &dyn Nodes, proposal: &Proposal) -> Result<Answers> {
+    let since = Instant::now();
+    loop {
+        let Inquiry { answers, starting, .. } = ask_old_nodes(nodes, proposal).await;
+        // A survivor that is starting may wait for this founder.
+        let Some((_, why)) = starting.iter().find(|(at, _)| !proposal.plan.nodes.contains(at)) else {
+            return Ok(answers);
+        };
+        if since.elapsed() > UNDO_AFTER {
+            let what = "this member has founded a set whose recovery is not complete, and an old node is starting, which may \
+                        have later writes. Wait for it or stop it, and start this node again";
+            return Err(Error::new(Code::Behind, format!("{what}: {why}")));
+        }
+        sleep(WATCH_POLL).await;
+    }
 }
 
 fn check_lost(plan: &RecoveryPlan, data_set: &str, answers: &Answers) -> Result<(), String> {

@@ -88,15 +88,15 @@ impl Nodes for Remote {
 #[derive(Default)]
 pub(super) struct Inquiry {
     pub answers: Answers,
-    /// The reply of a node that cannot describe its data yet.
-    pub starting: Option<String>,
+    /// The nodes that cannot describe their data yet, with their replies.
+    pub starting: Vec<(Address, String)>,
     refusal: Option<String>,
 }
 
 impl Inquiry {
     /// Asks these nodes, and all that they name.
     pub async fn of(nodes: &dyn Nodes, mut named: Vec<Address>) -> Inquiry {
-        let ask = |at: Address| async move { nodes.inspect(&at).await.map(|member| (at.clone(), member)) };
+        let ask = |at: Address| async move { (at.clone(), nodes.inspect(&at).await) };
         let (mut asked, mut asking, mut found) =
             (BTreeSet::new(), FuturesUnordered::new(), Inquiry::default());
         loop {
@@ -105,15 +105,15 @@ impl Inquiry {
             }
             match asking.next().await {
                 // A member may be known by two names.
-                Some(Ok((at, member))) if found.answers.iter().all(|(_, known)| known.id != member.id) => {
+                Some((at, Ok(member))) if found.answers.iter().all(|(_, known)| known.id != member.id) => {
                     if member.is_loading {
-                        found.starting = Some(format!("{at} is loading its data"));
+                        found.starting.push((at.clone(), format!("{at} is loading its data")));
                     }
                     named = member.named();
                     found.answers.push((at, member));
                 }
-                Some(Err(Absence::Starting(why))) => found.starting = Some(why),
-                Some(Err(Absence::Refuses(why))) => found.refusal = Some(why),
+                Some((at, Err(Absence::Starting(why)))) => found.starting.push((at, why)),
+                Some((_, Err(Absence::Refuses(why)))) => found.refusal = Some(why),
                 Some(_) => {}
                 None => return found,
             }
