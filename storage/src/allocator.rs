@@ -5,12 +5,28 @@
 //! most of the bytes, therefore get mappings of their own. Those are returned to the system whole.
 //!
 //! The setting affects the whole process, so a program chooses it, not a library: call [`tune`]
-//! before anything else. `index::blob::allocated_bytes` assumes it.
+//! before anything else. `index::blob::allocated_bytes` assumes it. [`RECYCLER`] saves most of the cost of the mappings.
 
 #![cfg_attr(
     all(target_os = "linux", target_env = "gnu"),
-    expect(unsafe_code, reason = "mallopt, malloc_trim and madvise have no safe wrapper")
+    expect(unsafe_code, reason = "the calls of an allocator have no safe wrapper")
 )]
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod recycler;
+
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub use std::alloc::System as Recycler;
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub use self::recycler::{RECYCLER, Recycler};
+
+/// The value for `#[global_allocator]`. Other C libraries than glibc keep their own thresholds, and need no help.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub const RECYCLER: Recycler = Recycler;
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+const PAGE_LEN: usize = 4096;
 
 /// An allocation of at least this many bytes gets a mapping of its own, in whole pages. A lower
 /// threshold would waste too much of a page, a higher one would leave too much to the heap.
@@ -54,8 +70,7 @@ pub fn share_heap() {
 pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {
     buffer.reserve_exact(additional);
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
-    if additional >= MAPPED_MIN {
-        const PAGE_LEN: usize = 4096;
+    if additional >= MAPPED_MIN && !recycler::is_recycled(buffer.as_ptr()) {
         let spare = buffer.spare_capacity_mut().as_mut_ptr();
         let skipped = spare.addr().next_multiple_of(PAGE_LEN) - spare.addr();
         for start in (skipped..additional).step_by(POPULATED_MAX) {
@@ -67,11 +82,28 @@ pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {
     }
 }
 
+/// Returns the blocks to the system that [`RECYCLER`] has not reused since the last call.
+pub fn release_unused() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    recycler::release_unused();
+}
+
+/// The memory of the freed blocks that [`RECYCLER`] keeps.
+pub fn recycled_bytes() -> u64 {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    return recycler::kept_bytes() as u64;
+    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+    0
+}
+
 /// Returns free pages of the heap to the system. glibc keeps them for the thread that allocated them, so memory that one thread
 /// frees and another one needs would count twice. Takes some 50 ms for each GiB of free memory, and blocks allocations meanwhile.
 pub fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
+        // The second call frees all that the first one has left.
+        release_unused();
+        release_unused();
         // SAFETY: malloc_trim takes a number, locks the heap itself, and changes no allocation that is in use.
         unsafe { libc::malloc_trim(0) };
     }
