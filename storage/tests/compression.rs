@@ -181,3 +181,45 @@ fn the_log_holds_the_stored_bytes_with_codec_and_length() {
     .unwrap();
     assert_eq!(found, 1);
 }
+
+/// Reads through the cache of decompressed values. Returns whether the read was a hit.
+fn read_cached(engine: &Engine, key: &str, wanted: &[u8]) -> bool {
+    let entry = engine.get(key).wait().unwrap().unwrap();
+    let is_hit = !engine.must_inflate(&entry);
+    assert!(entry.codec().is_some() && *engine.value_of(&entry).unwrap() == *wanted, "{key}");
+    is_hit
+}
+
+fn without_log(max_bytes: Option<u64>) -> Engine {
+    Lab::new(Settings { fsync: Fsync::Off, max_bytes, ..Settings::new("/data") }).open().unwrap()
+}
+
+#[test]
+fn a_hot_value_is_decompressed_twice_and_each_new_value_is_seen() {
+    let engine = without_log(Some(1 << 20));
+    // The cache evicts meanwhile, so addresses are used again.
+    for round in 0..300 {
+        let written = text(round, 5000);
+        put(&engine, "k", &written);
+        assert_eq!([(); 4].map(|()| read_cached(&engine, "k", &written)), [false, false, true, true]);
+        assert!(engine.inflated_bytes() <= (1 << 20) / 8);
+    }
+}
+
+#[test]
+fn a_scan_caches_nothing_and_hot_values_stay_within_24_mebibytes() {
+    let (engine, written) = (without_log(None), text(1, 500_000));
+    let keys = Vec::from_iter((0..100).map(|n| n.to_string()));
+    keys.iter().for_each(|key| put(&engine, key, &written));
+    assert!(!keys.iter().cycle().take(300).any(|key| read_cached(&engine, key, &written)));
+    assert_eq!(engine.inflated_bytes(), 0);
+
+    // The longest string stays while parts of it are read, whatever else is hot.
+    put(&engine, "bitmap", &vec![0; 16 << 20]);
+    let bitmap = engine.get("bitmap").wait().unwrap().unwrap();
+    engine.transact(&mut Default::default(), |tx| tx.string_of(&bitmap)).unwrap();
+    for key in &keys {
+        assert!((0..100).any(|_| read_cached(&engine, key, &written)));
+        assert!(!engine.must_inflate(&bitmap) && engine.inflated_bytes() <= 24 << 20);
+    }
+}

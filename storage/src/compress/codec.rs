@@ -15,21 +15,21 @@ use std::cell::RefCell;
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 use zstd::{
-    bulk::{Compressor, Decompressor},
-    zstd_safe::get_frame_content_size,
+    bulk::Decompressor,
+    zstd_safe::{CCtx, get_frame_content_size},
 };
 
 use crate::settings::Codec;
 
-/// Contexts grow with the values they compress, at high levels to tens of megabytes. So a larger
-/// value gets a new context, which costs little beside the compression.
-const KEPT_FOR_MAX: usize = 64 << 10;
+/// A context grows with its level and its values. One of the levels 1 to 3 stays below this size. A larger one is dropped, which costs
+/// little beside its compression.
+const CONTEXT_BYTES_MAX: usize = 2 << 20;
 
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 const GZIP_TRAILER_LEN: usize = 8;
 
 thread_local! {
-    static ZSTD_IN: RefCell<Option<(u32, Compressor<'static>)>> = const { RefCell::new(None) };
+    static ZSTD_IN: RefCell<Option<CCtx<'static>>> = const { RefCell::new(None) };
     static ZSTD_OUT: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
     static GZIP_IN: RefCell<Option<(u32, Compress)>> = const { RefCell::new(None) };
     static GZIP_OUT: RefCell<Option<Decompress>> = const { RefCell::new(None) };
@@ -63,17 +63,10 @@ pub(super) fn inflate_into(out: &mut Vec<u8>, codec: Codec, stored: &[u8]) -> Op
 /// Stops as soon as the output is longer than `len_max`.
 fn zstd(level: u32, raw: &[u8], len_max: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len_max);
-    let fresh = || Compressor::new(level as i32).expect("the level was checked before");
-    if raw.len() > KEPT_FOR_MAX {
-        return fresh().compress_to_buffer(raw, &mut out).is_ok().then_some(out);
-    }
     ZSTD_IN.with_borrow_mut(|kept| {
-        // A context that ran out of room cannot change its level, but can begin a new frame.
-        let (_, context) = match kept {
-            Some(known) if known.0 == level => known,
-            _ => kept.insert((level, fresh())),
-        };
-        context.compress_to_buffer(raw, &mut out).is_ok().then_some(out)
+        let fits = kept.get_or_insert_with(CCtx::create).compress(&mut out, raw, level as i32).is_ok();
+        kept.take_if(|context| context.sizeof() > CONTEXT_BYTES_MAX);
+        fits.then_some(out)
     })
 }
 
@@ -124,4 +117,17 @@ fn ungzip(out: &mut Vec<u8>, stored: &[u8]) -> Option<()> {
         whole.then_some(())
     })?;
     (trailer[..4] == crc32fast::hash(out).to_le_bytes()).then_some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_context_is_kept_after_a_long_value_unless_the_level_makes_it_large() {
+        for (level, is_kept) in [(1, true), (3, true), (12, false)] {
+            assert!(zstd(level, &vec![7; 4 << 20], 1 << 20).is_some());
+            assert_eq!(ZSTD_IN.with_borrow(Option::is_some), is_kept, "level={level}");
+        }
+    }
 }

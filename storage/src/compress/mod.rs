@@ -15,6 +15,7 @@ mod tally;
 
 use std::borrow::Cow;
 
+use self::sniff::Noise;
 pub(crate) use self::tally::Tally;
 pub use self::tally::{CodecStats, CompressionStats};
 use crate::{
@@ -25,11 +26,15 @@ use crate::{
     settings::{Codec, Settings},
 };
 
-/// Compressed bytes above this percentage of the value are not worth inflating at every read.
-const KEPT_MAX_PERCENT: usize = 92;
-/// From this length on, a piece of the value is tried first, which costs a tenth of the whole.
+/// The percentage by which a value must shrink, unless an operator chooses another. A smaller gain is not worth inflating at each read.
+pub const MIN_GAIN_DEFAULT: u8 = 30;
+/// The default for data before format version 4. A higher one could fill a store that an earlier release has sized.
+pub const MIN_GAIN_BEFORE_VERSION_4: u8 = 8;
+/// Base64 of noise shrinks by at most this percentage.
+const BASE64_GAIN: u8 = 25;
+/// From this length on, pieces of the value are tried first.
 const PROBED_MIN: usize = 32 << 10;
-/// Length of that piece.
+/// Length of such a piece.
 const PROBE_LEN: usize = 4 << 10;
 
 /// The numbers in the format, see `format::op`.
@@ -47,17 +52,22 @@ pub struct Packed<'a> {
 
 /// Compresses a value as the settings say, if that makes it smaller by 8 % at least.
 pub fn pack<'a>(settings: &Settings, value: &'a [u8]) -> Packed<'a> {
-    pack_counted(settings, &Tally::default(), value)
+    pack_counted(settings, || MIN_GAIN_BEFORE_VERSION_4, &Tally::default(), value)
 }
 
-/// As [`pack`], and counts the result.
-pub(crate) fn pack_counted<'a>(settings: &Settings, tally: &Tally, value: &'a [u8]) -> Packed<'a> {
+/// As [`pack`] with any minimum gain in percent, and counts the result.
+pub(crate) fn pack_counted<'a>(
+    settings: &Settings,
+    min_gain: impl FnOnce() -> u8,
+    tally: &Tally,
+    value: &'a [u8],
+) -> Packed<'a> {
     let as_it_is = Packed { stored: Cow::Borrowed(value), encoding: None };
     let Some(codec) = settings.compress.filter(|_| value.len() >= settings.compress_threshold) else {
         return as_it_is;
     };
     let level = settings.compress_level.unwrap_or(codec.level_default());
-    match smaller(codec, level, value) {
+    match smaller(codec, level, min_gain(), value) {
         Some(stored) => {
             tally.compressed(codec, value.len(), stored.len());
             let raw_len = u32::try_from(value.len()).expect("checked before: at most 512 MiB");
@@ -118,25 +128,38 @@ fn number_of(codec: Codec) -> u8 {
 }
 
 /// The value compressed, if that is worth it.
-fn smaller(codec: Codec, level: u32, value: &[u8]) -> Option<Vec<u8>> {
-    if sniff::is_compressed(value) {
-        return None;
-    }
-    if value.len() < PROBED_MIN && sniff::is_noise(value) {
-        return None;
-    }
-    if value.len() >= PROBED_MIN {
-        // From the middle: media often begins with text, which shrinks.
-        let middle = value.len() / 2;
-        let probe = &value[middle..middle + PROBE_LEN];
-        // Levels below 1 omit the entropy coding, which is what shrinks hex and base64.
-        codec::compress(Codec::Zstd, 1, probe, kept_max(PROBE_LEN))?;
-    }
-    codec::compress(codec, level, value, kept_max(value.len()))
+fn smaller(codec: Codec, level: u32, min_gain: u8, value: &[u8]) -> Option<Vec<u8>> {
+    let is_tried = !sniff::is_compressed(value) && may_gain(min_gain, value);
+    is_tried.then(|| codec::compress(codec, level, value, kept_max(min_gain, value.len())))?
 }
 
-fn kept_max(raw_len: usize) -> usize {
-    raw_len * KEPT_MAX_PERCENT / 100
+/// The probe: whether a value is worth the attempt.
+fn may_gain(min_gain: u8, value: &[u8]) -> bool {
+    let is_hopeless =
+        |noise| noise == Some(Noise::Bytes) || noise == Some(Noise::Base64) && min_gain > BASE64_GAIN;
+    if value.len() < PROBED_MIN {
+        return !is_hopeless(sniff::noise_in(value));
+    }
+    // A piece shrinks less than the whole, so it cannot rule out a high gain.
+    let len_max = kept_max(min_gain.min(MIN_GAIN_DEFAULT), PROBE_LEN);
+    // The middle comes first: media often begins with text, which shrinks. But a page may have an image in base64 there.
+    for sixths in [3, 1, 5] {
+        let probe = &value[value.len() * sixths / 6..][..PROBE_LEN];
+        match sniff::noise_in(probe) {
+            Some(Noise::Bytes) if sixths == 3 => return false,
+            noise if is_hopeless(noise) => {}
+            // Levels below 1 omit the entropy coding, which is what shrinks hex and base64.
+            _ if codec::compress(Codec::Zstd, 1, probe, len_max).is_some() => {
+                return true;
+            }
+            _ => {}
+        }
+    }
+    false
+}
+
+fn kept_max(min_gain: u8, raw_len: usize) -> usize {
+    raw_len * usize::from(100 - min_gain) / 100
 }
 
 fn damaged(codec: Codec, stored: &[u8], encoding: Encoding) -> Error {

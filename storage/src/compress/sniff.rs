@@ -32,31 +32,61 @@ pub(super) fn is_compressed(value: &[u8]) -> bool {
 /// Length of the sample that is checked first: it reveals nearly all compressible values.
 const SAMPLE_LEN: usize = 512;
 
-/// Whether the byte frequencies are those of random noise, as in encrypted and compressed values. Takes a
-/// quarter of the time of a compression. Always false below 512 bytes.
-///
-/// The sum of the squares of the frequencies is compared with that of `n` random bytes, which is
-/// `n + n (n - 1) / 256`, within four standard deviations. A lower sum is not noise either, but a pattern.
-pub(super) fn is_noise(value: &[u8]) -> bool {
-    let middle = value.len().saturating_sub(SAMPLE_LEN) / 2;
-    let sample = value.get(middle..middle + SAMPLE_LEN);
-    sample.is_some_and(is_evenly_spread) && is_evenly_spread(value)
+/// Random data, as in encrypted and compressed values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Noise {
+    Bytes,
+    /// In 64 symbols.
+    Base64,
 }
 
-fn is_evenly_spread(bytes: &[u8]) -> bool {
+/// Recognises noise by its byte frequencies, in a quarter of the time of a compression. Finds none below 512 bytes.
+pub(super) fn noise_in(value: &[u8]) -> Option<Noise> {
+    let middle = value.len().saturating_sub(SAMPLE_LEN) / 2;
+    let noise = even_spread::<1>(value.get(middle..middle + SAMPLE_LEN)?)?;
+    // Base64 repeats in groups of four symbols, so one of each group reveals a repetition too.
+    let is_sampled = noise == Noise::Base64 && value.len() >= 4 * SAMPLE_LEN;
+    if is_sampled { even_spread::<4>(value) } else { even_spread::<1>(value) }.filter(|whole| *whole == noise)
+}
+
+/// The sum of the squares of the frequencies is compared with that of `n` random draws from `k` symbols, which is
+/// `n + n (n - 1) / k`, within four standard deviations. A lower sum is not noise either, but a pattern.
+fn even_spread<const STRIDE: usize>(bytes: &[u8]) -> Option<Noise> {
+    // Wrapping saves the checks for overflow: the callers pass less than 32 KiB.
     let mut counts = [0u32; 256];
-    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
-    let squares: u64 = counts.iter().map(|&count| u64::from(count) * u64::from(count)).sum();
-    let n = bytes.len() as u64;
-    let expected = n + n * n.saturating_sub(1) / 256;
-    // A standard deviation is n / 256 times the root of 2 x 255.
-    squares.abs_diff(expected) <= n * 91 / 256
+    for group in bytes.as_chunks::<STRIDE>().0 {
+        let count = &mut counts[usize::from(group[0])];
+        *count = count.wrapping_add(1);
+    }
+    let squares = counts.iter().fold(0, |sum: u32, count| sum.wrapping_add(count.wrapping_mul(*count)));
+    let n = (bytes.len() / STRIDE) as u32;
+    // A standard deviation is n / k times the root of 2 (k - 1).
+    let is_even = |k: u32, four_roots: u32| squares.abs_diff(n + n * (n - 1) / k) <= n * four_roots / k;
+    if is_even(256, 91) {
+        return Some(Noise::Bytes);
+    }
+    // Padding and quotes add a few symbols.
+    (is_even(64, 45) && counts.iter().filter(|count| **count > 0).count() <= 68).then_some(Noise::Base64)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::random::Random;
+
+    fn is_noise(value: &[u8]) -> bool {
+        noise_in(value).is_some()
+    }
+
+    #[test]
+    fn base64_of_noise_is_known_unless_it_repeats() {
+        let base64 = |seed, len| Vec::from_iter(noise(seed, len).iter().map(|byte| b'0' + byte % 64));
+        for len in [1024, 4096, 30_000] {
+            let known = (0..50).filter(|&seed| noise_in(&base64(seed, len)) == Some(Noise::Base64)).count();
+            assert!(known >= 48, "len={len} known={known} of 50");
+            assert_eq!(noise_in(&base64(7, len / 4).repeat(4)), None, "len={len}");
+        }
+    }
 
     fn noise(seed: u8, len: usize) -> Vec<u8> {
         // Two halves that differ, as those of a real seed do.

@@ -40,7 +40,7 @@ proptest! {
         match encoding {
             None => prop_assert_eq!(&*stored, &value[..]),
             Some(encoding) => {
-                prop_assert!(stored.len() * 100 <= value.len() * KEPT_MAX_PERCENT);
+                prop_assert!(stored.len() * 100 <= value.len() * 92);
                 prop_assert_eq!(inflate(&stored, encoding).unwrap(), value);
             }
         }
@@ -184,7 +184,7 @@ fn what_was_done_is_counted() {
         (Codec::Gzip, noise(500)),
         (Codec::Zstd, text(9)),
     ] {
-        pack_counted(&settings(Some(codec), None), &tally, &value);
+        pack_counted(&settings(Some(codec), None), || MIN_GAIN_DEFAULT, &tally, &value);
     }
     let stats = tally.stats();
     assert_eq!((stats.zstd.values, stats.zstd.raw_bytes), (1, 5000));
@@ -192,4 +192,22 @@ fn what_was_done_is_counted() {
     assert_eq!(stats.left_raw, 1);
     assert!(stats.zstd.ratio().unwrap() > 2.0 && stats.gzip.stored_bytes < 300);
     assert_eq!(CodecStats::default().ratio(), None);
+}
+
+#[test]
+fn a_value_is_compressed_only_if_it_gains_the_minimum() {
+    let base64 = |len| Vec::from_iter(noise(len).iter().map(|byte| b'0' + byte % 64));
+    for (codec, len) in CODECS.into_iter().flat_map(|codec| [(codec, 4096), (codec, 100_000)]) {
+        let is_compressed = |gain, value: &[u8]| {
+            pack_counted(&settings(Some(codec), None), || gain, &Tally::default(), value).encoding.is_some()
+        };
+        assert!(is_compressed(8, &base64(len)) && !is_compressed(30, &base64(len)));
+        assert!(is_compressed(95, &text(8000).repeat(30)), "the whole shrinks more than a piece");
+        assert!(is_compressed(30, &text(len)) && !is_compressed(99, &text(len)));
+        assert!(is_compressed(30, &[text(len), base64(len), text(len)].concat()), "a page with an image");
+        assert!(
+            !is_compressed(50, &[base64(99_000), text(9000), noise(99_000)].concat()),
+            "only the probe shrinks"
+        );
+    }
 }

@@ -12,6 +12,7 @@ use crate::{
     engine::{
         config::ConfigCell,
         counters::Counters,
+        inflated::InflatedCache,
         maintenance::{
             checkpointer::Checkpointer, disk_gauges::DiskGauges, scrubber::Scrubber, threads::Threads,
         },
@@ -19,7 +20,6 @@ use crate::{
         predictor::Predictor,
         removal::Removals,
         report::RecoveryReport,
-        string_view::InflatedCache,
     },
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
@@ -144,6 +144,8 @@ pub(crate) struct Core {
     pub(super) hits: Hits,
     pub(super) predictor: Predictor,
     pub(super) inflated: InflatedCache,
+    /// The minimum gain of compression in percent; `None`: that of the format version.
+    pub(super) min_gain: Option<u8>,
     pub(super) consumer_keys: OnceLock<Chosen>,
     pub(super) removals: Removals,
     /// Only the files matter: the index stays empty and is never read.

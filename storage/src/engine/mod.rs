@@ -28,6 +28,7 @@ mod core;
 mod counters;
 mod cursor;
 mod frozen_view;
+mod inflated;
 mod lifecycle;
 mod maintenance;
 mod ops;

@@ -25,6 +25,7 @@ pub struct OpenOptions {
     tier: Option<TierSettings>,
     share_of: Option<ShareOf>,
     copy_must_fit: bool,
+    min_gain: Option<u8>,
 }
 
 impl OpenOptions {
@@ -46,6 +47,13 @@ impl OpenOptions {
     #[must_use]
     pub fn copy_must_fit(self, copy_must_fit: bool) -> OpenOptions {
         OpenOptions { copy_must_fit, ..self }
+    }
+
+    /// A new value is stored compressed only if it shrinks by this percentage, which is clamped to 1 to 100. `None` means 30 for data of
+    /// format version 4, and 8 for older data.
+    #[must_use]
+    pub fn compress_min_gain(self, percent: Option<u8>) -> OpenOptions {
+        OpenOptions { min_gain: percent.map(|percent| percent.clamp(1, 100)), ..self }
     }
 
     fn check_fit(&self, core: &Core) -> Result<()> {
@@ -100,7 +108,7 @@ impl OpenOptions {
                 core
             }
         };
-        let engine = Engine::new(core, self.share_of)?;
+        let engine = Engine::new(core, self)?;
         engine.core.start_threads(&engine.running.threads)?;
         Ok(engine)
     }
@@ -162,18 +170,19 @@ impl OpenOptions {
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);
         drop(store);
-        Engine::new(core, self.share_of)
+        Engine::new(core, self)
     }
 }
 
 impl Engine {
-    fn new(core: Core, share_of: Option<ShareOf>) -> Result<Engine> {
+    fn new(mut core: Core, options: &OpenOptions) -> Result<Engine> {
+        core.min_gain = options.min_gain;
         let core = Arc::new(core);
         let running = Arc::new(Running { core: core.clone(), threads: Threads::default() });
         core.start_scrubber(&running.threads)?;
         core.start_spiller()?;
         let engine = Engine { core, running };
-        share_of.into_iter().for_each(|share_of| engine.share_keys(share_of));
+        options.share_of.into_iter().for_each(|share_of| engine.share_keys(share_of));
         Ok(engine)
     }
 }

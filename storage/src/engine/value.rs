@@ -58,6 +58,12 @@ impl Entry {
         }
     }
 
+    /// Its string, if that is in memory and not compressed. Cheaper than [`value`](Self::value).
+    #[inline]
+    pub fn plain(&self) -> Option<&[u8]> {
+        self.blob.plain()
+    }
+
     /// The type of its collection; `None` for a string.
     pub fn data_type(&self) -> Option<DataType> {
         self.blob.data_type()
@@ -97,7 +103,11 @@ impl Entry {
     }
 
     /// Length of the value in bytes, known without inflating it. Of a collection: about its memory.
+    #[inline]
     pub fn value_len(&self) -> usize {
+        if let Some(plain) = self.plain() {
+            return plain.len();
+        }
         if let Some(large) = self.blob.large() {
             return large.charge() as usize;
         }

@@ -295,6 +295,12 @@ impl Blob {
         }
     }
 
+    /// Its string, if that is in memory and not compressed.
+    #[inline]
+    pub(crate) fn plain(&self) -> Option<&[u8]> {
+        self.tagged().is_none_or(|tagged| !tagged.has(TYPE_TAG | ENCODING | STUB)).then(|| self.value())
+    }
+
     /// The media type that the writer set; empty if none.
     #[inline]
     pub fn content_type(&self) -> &[u8] {

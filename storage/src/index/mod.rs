@@ -16,6 +16,7 @@ pub(crate) mod budget;
 pub(crate) mod frozen;
 mod hash;
 mod idle;
+mod locked_keys;
 pub(crate) mod miniature;
 pub(crate) mod observer;
 mod order;

@@ -8,6 +8,8 @@ pub(super) mod explain;
 pub(super) mod hits;
 pub(super) mod prepare;
 pub(super) mod read;
+mod read_many;
+mod read_value;
 pub(super) mod ready;
 pub(super) mod resolve;
 pub(super) mod write;

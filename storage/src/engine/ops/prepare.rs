@@ -6,14 +6,17 @@
 //! Nothing here is shared or logged, so a crash leaves no trace of it.
 
 use crate::{
-    compress::{self, Packed},
+    compress::{self, MIN_GAIN_BEFORE_VERSION_4, MIN_GAIN_DEFAULT, Packed},
     engine::{
         core::{Core, Engine},
         ops::ack::Commit,
         value::{Condition, Expiry, PutOutcome, Write},
     },
     error::{Error, Result},
-    format::op::{Key, Put},
+    format::{
+        FORMAT_VERSION_GAIN,
+        op::{Key, Put},
+    },
     index::blob::Blob,
     limits::CONTENT_TYPE_LEN_MAX,
     settings::Level,
@@ -65,15 +68,30 @@ impl Engine {
     ) -> Result<Commit<PutOutcome>> {
         self.core.put_blob(&prepared.0, expiry, condition, level, Core::commit)
     }
+
+    /// The percentage by which a new value must shrink to be stored compressed. See
+    /// [`OpenOptions::compress_min_gain`](crate::OpenOptions::compress_min_gain).
+    pub fn compress_min_gain(&self) -> u8 {
+        self.core.min_gain()
+    }
 }
 
 impl Core {
+    fn min_gain(&self) -> u8 {
+        let is_old = self.format_version() < FORMAT_VERSION_GAIN;
+        self.min_gain.unwrap_or(if is_old { MIN_GAIN_BEFORE_VERSION_4 } else { MIN_GAIN_DEFAULT })
+    }
+
     /// Creates the blob of a put.
     #[inline]
     pub(crate) fn prepare(&self, key: Key<'_>, write: &Write<'_>) -> Result<Blob> {
         self.check_write(key, write)?;
-        let Packed { stored, encoding } =
-            compress::pack_counted(&self.settings, &self.counters.compression, write.value);
+        let Packed { stored, encoding } = compress::pack_counted(
+            &self.settings,
+            || self.min_gain(),
+            &self.counters.compression,
+            write.value,
+        );
         Ok(Blob::new(&Put {
             key,
             type_tag: 0,

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use crate::{
+    clock::UnixMillis,
     engine::{
         core::{Core, Engine},
         cursor::Cursor,
         ops::{
             ack::{Gate, loading},
             hits,
-            resolve::{Current, LiveEntry},
+            resolve::Current,
         },
         value::{Entry, ScanPage},
     },
@@ -188,27 +189,34 @@ impl Core {
     fn get(self: &Arc<Self>, key: Key<'_>, counts: bool) -> Gate<Option<Entry>> {
         let hash = self.index.hash(key);
         let now = self.timeline.now();
-        let current = {
-            let mut stripe = self.index.lock(self.index.stripe_of(hash));
-            self.index.spill_if_testing(&mut stripe, hash, key);
-            let current = Current::of(&stripe, hash, key, now);
-            if let (Current::Live(live), true) = (&current, counts) {
-                stripe.hit(live.slot);
-            }
-            if counts {
-                self.sample_read(hash, || stripe.sampled(current.live()?.slot));
-            }
-            current
-        };
+        let current =
+            self.read_locked(&mut self.index.lock(self.index.stripe_of(hash)), hash, key, now, counts);
         if counts {
             self.count_read(key, current.live().is_some());
         }
         let rests_on = current.rests_on();
-        let entry = match current {
-            Current::Live(LiveEntry { blob, lsn, deadline, .. }) => Some(Entry::new(blob, lsn, deadline)),
-            Current::Expired { .. } | Current::Absent { .. } => None,
-        };
-        self.gate(entry, rests_on)
+        self.gate(current.into_entry(), rests_on)
+    }
+
+    /// Looks a key up in its stripe. If the read `counts`, reports it to the eviction policy.
+    #[inline(always)]
+    pub(super) fn read_locked(
+        &self,
+        stripe: &mut Stripe,
+        hash: u64,
+        key: Key<'_>,
+        now: UnixMillis,
+        counts: bool,
+    ) -> Current {
+        self.index.spill_if_testing(stripe, hash, key);
+        let current = Current::of(stripe, hash, key, now);
+        if let (Current::Live(live), true) = (&current, counts) {
+            stripe.hit(live.slot);
+        }
+        if counts {
+            self.sample_read(hash, || stripe.sampled(current.live()?.slot));
+        }
+        current
     }
 
     /// Counts a hit or a miss.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     clock::UnixMillis,
     engine::value::{
-        Condition, DeleteOutcome, Expiry, Incr, IncrOutcome, PutOutcome, TouchOutcome, version_of,
+        Condition, DeleteOutcome, Entry, Expiry, Incr, IncrOutcome, PutOutcome, TouchOutcome, version_of,
     },
     format::op::{Key, Put},
     index::{
@@ -93,6 +93,15 @@ impl Current {
             Current::Live(LiveEntry { lsn, .. })
             | Current::Expired { lsn, .. }
             | Current::Absent { lsn, .. } => *lsn,
+        }
+    }
+
+    /// The entry that a reader sees.
+    #[inline]
+    pub(crate) fn into_entry(self) -> Option<Entry> {
+        match self {
+            Current::Live(LiveEntry { blob, lsn, deadline, .. }) => Some(Entry::new(blob, lsn, deadline)),
+            Current::Expired { .. } | Current::Absent { .. } => None,
         }
     }
 

@@ -54,6 +54,7 @@ pub(crate) fn open(settings: Settings, components: Components) -> Result<Core> {
         hits: Hits::default(),
         predictor: Default::default(),
         inflated: Default::default(),
+        min_gain: None,
         consumer_keys: Default::default(),
         disk: Default::default(),
         removals: Removals::default(),

@@ -194,6 +194,7 @@ pub(crate) fn open(
         hits: Hits::default(),
         predictor: Default::default(),
         inflated: Default::default(),
+        min_gain: None,
         consumer_keys: Default::default(),
         disk: Default::default(),
         removals: Removals::default(),

@@ -51,6 +51,7 @@ use crate::{
         ops::{
             ack::{AckBarrier, elsewhere},
             apply::OP_OVERHEAD_MAX,
+            prepare::Prepared,
             resolve::{Current, Times},
         },
         value::{Entry, Expiry, Write},
@@ -400,6 +401,13 @@ impl<'e> Transaction<'e> {
             && let Some(blob) = self.quota.check(self.core.prepare(key, write))
         {
             self.replace(key, blob, write.value.len(), write.expiry);
+        }
+    }
+
+    /// As [`put`](Self::put), with the result of [`Engine::prepare`], so that nothing is compressed under the locks.
+    pub fn put_prepared(&mut self, Prepared(blob): &Prepared, expiry: Expiry) {
+        if self.quota.refusal.is_none() {
+            self.replace(blob.key(), blob.clone(), blob.raw_len(), expiry);
         }
     }
 

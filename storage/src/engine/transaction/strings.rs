@@ -51,7 +51,7 @@ impl Transaction<'_> {
                 state.patched_len,
             )));
         }
-        state.current().map(|value| self.core.inflated.view(value)).transpose()
+        state.current().map(|value| self.core.inflated.for_parts(value).map(StringView::of)).transpose()
     }
 
     /// As [`string`](Self::string), of an entry that was read before. It locks no key.
@@ -59,7 +59,7 @@ impl Transaction<'_> {
     /// # Errors
     /// As [`Entry::value`].
     pub fn string_of(&self, entry: &Entry) -> Result<StringView> {
-        self.core.inflated.view(entry.blob())
+        self.core.inflated.for_parts(entry.blob()).map(StringView::of)
     }
 
     /// As [`put`](Self::put), for a string that is read or changed in parts.
