@@ -4,6 +4,11 @@
 
 use std::process::ExitCode;
 
+use emberkeep_storage::allocator::{RECYCLER, Recycler};
+
+#[global_allocator]
+static ALLOCATOR: Recycler = RECYCLER;
+
 fn main() -> ExitCode {
     emberkeep::cli::run(std::env::args_os())
 }

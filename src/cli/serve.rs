@@ -499,7 +499,10 @@ fn open(
         loading.set(shown);
     };
     let must_fit = !config.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
-    let options = OpenOptions::default().tier(config.tier.clone()).copy_must_fit(must_fit);
+    let options = OpenOptions::default()
+        .tier(config.tier.clone())
+        .copy_must_fit(must_fit)
+        .compress_min_gain(config.compress_min_gain);
     let open = || {
         Node::open_with_options(
             settings.engine.clone(),

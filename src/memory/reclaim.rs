@@ -14,7 +14,7 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    node::{Node, trim_allocator},
+    node::{Node, recycled_bytes, release_unused, trim_allocator},
     system,
 };
 
@@ -40,8 +40,9 @@ pub fn start(node: &Arc<Node>) -> io::Result<()> {
 fn overhead(node: &Node) -> Option<(u64, u64)> {
     let (resident, stats) = (system::resident()?.anonymous, node.stats());
     let data = node.storage().resident_bytes(&stats) + stats.tombstone_bytes;
+    let buffers = stats.log_buffer_bytes + node.traffic().unread.bytes() as u64 + recycled_bytes();
     Some((
-        resident.saturating_sub(data + stats.log_buffer_bytes + node.traffic().unread.bytes() as u64),
+        resident.saturating_sub(data + buffers + node.storage().inflated_bytes()),
         USUAL_BYTES + data / USUAL_PART,
     ))
 }
@@ -53,6 +54,7 @@ fn run(node: &Weak<Node>) -> Option<()> {
     loop {
         thread::sleep(std::mem::replace(&mut pause, CHECK_EVERY));
         let node = node.upgrade()?;
+        release_unused();
         let Some((now, usual)) = overhead(&node) else { continue };
         (trimmed_to, defragmented_to, checks) =
             (now.min(trimmed_to), now.min(defragmented_to), if now > usual { checks + 1 } else { 0 });

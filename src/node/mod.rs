@@ -74,7 +74,7 @@ use futures_util::FutureExt;
 
 pub(crate) use emberkeep_storage::{
     Effect, FrozenView, Observed, Observer, Pins, TierSettings, TierStats,
-    allocator::{reserve_resident, trim as trim_allocator},
+    allocator::{recycled_bytes, release_unused, reserve_resident, trim as trim_allocator},
 };
 
 use self::{
@@ -84,7 +84,6 @@ use self::{
     import_mode::ImportMode,
     replication::ReplicatedLog,
     status::HealthMonitor,
-    storage::Storage,
     topology::role::Promotion,
     traffic::Traffic,
 };
@@ -100,6 +99,7 @@ pub(crate) use self::{
         of_set::{ChangeSet, Changed},
     },
     status::{load::LoadHistory, verdict},
+    storage::Storage,
     storage::policy::Policy,
     time::skew,
     topology::{Topology, recovery, zone_state},

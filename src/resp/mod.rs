@@ -32,6 +32,7 @@ pub mod glob {
     pub use crate::node::glob::*;
 }
 mod loader;
+mod long_values;
 mod lua;
 pub(crate) mod manual;
 mod pause;

@@ -14,6 +14,7 @@ use super::{
         tracking::Mode,
     },
     fail::Fail,
+    long_values::{DueStrings, PreparedValues},
     redelivery::Ticket,
     shared::Shared,
     wire::{reply::Proto, request::OwnedArgs},
@@ -50,6 +51,10 @@ pub struct Session {
     pub has_turn: bool,
     /// The current command has run before, and has waited for values of the tier.
     pub rerun: Option<Rerun>,
+    /// The values of the current command, if another thread has compressed them.
+    pub prepared: Option<PreparedValues>,
+    /// The reply to the last command, if it is long and the connection has yet to write it.
+    pub due: Option<DueStrings>,
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub shards: BTreeSet<Vec<u8>>,
@@ -183,6 +188,8 @@ impl Session {
             overtakes: false,
             has_turn: false,
             rerun: None,
+            prepared: None,
+            due: None,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shards: BTreeSet::new(),

@@ -282,6 +282,10 @@ settings! {
     /// Values shorter than this are not compressed [default: 1KiB]
     Memory "compress-threshold" "SIZE" .validated_as("compress_threshold", IN_BYTES), parse_bytes,
         set |c, bytes| c.server.engine.compress_threshold = usize::try_from(bytes).unwrap_or(usize::MAX);
+    /// A value is stored compressed only if that saves this percentage of its size [default: 30, or 8 for data before format
+    /// version 4]
+    Memory "compress-min-gain" "PERCENT", parse_gain,
+        field compress_min_gain: Option<u8> = None, set |c, percent| c.compress_min_gain = Some(percent);
     /// Format of the log on stderr [default: auto]
     Logging "log-format" "FORMAT", choice::<LogFormatFlag>(), set |c, format| c.server.log.format = format.into();
     /// Log messages of this level and of more severe ones [default: info, or the level in EMBERKEEP_LOG]

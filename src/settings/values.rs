@@ -256,3 +256,8 @@ pub(super) fn parse_percent(text: &str) -> Result<u8, &'static str> {
         .filter(|percent| *percent <= 100)
         .ok_or("name a whole percentage up to 100, such as 95")
 }
+
+pub(super) fn parse_gain(text: &str) -> Result<u8, &'static str> {
+    let percent = parse_percent(text).ok().filter(|percent| (1..100).contains(percent));
+    percent.ok_or("name a whole percentage from 1 to 99, such as 30")
+}

@@ -13,7 +13,7 @@ use crate::{
     config::units::show_bytes,
     node::{
         error::{Error, Result},
-        upgrade::{FORMAT_COLLECTIONS, describe_format},
+        upgrade::{FORMAT_COLLECTIONS, describe_format, upgrade_warning},
     },
     replies::{
         cluster::{Autoscale, Cluster, ListedNode, ListedSet, Member, SlotMove, Status},
@@ -158,7 +158,9 @@ pub fn forget(node: &Address, set: u16) -> Result<String> {
 pub(crate) fn upgrade(node: &Address, to: Option<u16>) -> Result<String> {
     let query = to.map(|version| format!("?to={version}")).unwrap_or_default();
     with_progress(node, || ask(node, Method::POST, &format!("/cluster/upgrade{query}"), None))?;
-    Ok(format!("all data has format version {} or later\n", to.unwrap_or(FORMAT_COLLECTIONS)))
+    let version = to.unwrap_or(FORMAT_COLLECTIONS);
+    let warning = upgrade_warning(version).map(|text| format!("warning: {text}\n")).unwrap_or_default();
+    Ok(format!("all data has format version {version} or later\n{warning}"))
 }
 
 /// Adds a node, or puts it in the place of the one with its name or address.

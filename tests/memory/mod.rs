@@ -1,5 +1,7 @@
 //! What the real binary reports about its memory, compared with what it has.
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod mappings;
 mod starts;
 
 use crate::support::{Node, budget, size::sized};

@@ -17,6 +17,7 @@ mod import_mode;
 mod large;
 mod latency;
 mod loading;
+mod long_values;
 mod many_keys;
 mod messages;
 mod metrics;

@@ -235,3 +235,16 @@ fn a_lost_write_a_refused_write_and_another_version_are_found() {
     book.settle("key", &reply(200, 8, "unknown"));
     assert!(book.judge("key", &reply(200, 7, "acknowledged")).is_err());
 }
+
+/// Lines of JSON that depend on `seed`, and compress to about a quarter.
+pub fn json_lines(seed: usize, len: usize) -> Vec<u8> {
+    let mut text = Vec::new();
+    while text.len() < len {
+        let id = seed + text.len();
+        text.extend_from_slice(
+            format!("{{\"id\":{id},\"state\":\"open\",\"at\":{}}}\n", id * 7919).as_bytes(),
+        );
+    }
+    text.truncate(len);
+    text
+}

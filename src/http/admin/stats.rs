@@ -15,7 +15,7 @@ use crate::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::access::Pass,
+    node::{access::Pass, recycled_bytes},
     system::{self, Allowed, Heap, Resident},
 };
 
@@ -91,6 +91,8 @@ fn memory(app: &App) -> Value {
         tombstones: stats.tombstone_bytes,
         log_buffers: stats.log_buffer_bytes,
         large_requests: app.bodies.0.held_bytes(),
+        decompressed: app.node.storage().inflated_bytes(),
+        recycled: recycled_bytes(),
     };
     report(&known, system::resident(), system::heap(), system::allowed_memory())
 }
@@ -102,6 +104,9 @@ struct AccountedMemory {
     tombstones: u64,
     log_buffers: u64,
     large_requests: u64,
+    decompressed: u64,
+    /// Freed blocks, which the heap reports as in use.
+    recycled: u64,
 }
 
 /// Values that the system does not report are null.
@@ -111,13 +116,14 @@ fn report(
     heap: Option<Heap>,
     allowed: Option<Allowed>,
 ) -> Value {
-    let AccountedMemory { entries, tombstones, log_buffers, large_requests } = *known;
+    let AccountedMemory { entries, tombstones, log_buffers, large_requests, decompressed, recycled } = *known;
     // Resident memory beyond the heap in use, but at most the free part of the heap.
     let allocator_free = match (resident, heap) {
         (Some(resident), Some(heap)) => resident.anonymous.saturating_sub(heap.in_use).min(heap.free),
         _ => 0,
     };
-    let named = entries + tombstones + log_buffers + large_requests + allocator_free;
+    let named =
+        entries + tombstones + log_buffers + large_requests + decompressed + recycled + allocator_free;
     let rest = resident.map(|resident| {
         // Negative if charged memory was never touched, or is swapped out.
         resident.anonymous as i64 - named as i64
@@ -129,7 +135,8 @@ fn report(
             "tombstones_bytes": tombstones,
             "log_buffers_bytes": log_buffers,
             "large_requests_bytes": large_requests,
-            "allocator_free_bytes": allocator_free,
+            "decompressed_values_bytes": decompressed,
+            "allocator_free_bytes": allocator_free + recycled,
             "program_and_mapped_files_bytes": resident.map(|resident| resident.files + resident.shared),
             "unaccounted_bytes": rest,
         },
@@ -152,7 +159,14 @@ mod tests {
         for (entries, heap) in
             [0, 400, 5000].into_iter().flat_map(|entries| heaps.map(|heap| (entries, heap)))
         {
-            let known = AccountedMemory { entries, tombstones: 10, log_buffers: 20, large_requests: 30 };
+            let known = AccountedMemory {
+                entries,
+                tombstones: 10,
+                log_buffers: 20,
+                large_requests: 30,
+                decompressed: 40,
+                recycled: 50,
+            };
             let value = report(&known, Some(resident), heap, None);
             assert_eq!((sum(&value), value["resident_bytes"].as_i64()), (1000, Some(1000)), "{value}");
         }

@@ -113,12 +113,12 @@ pub(crate) fn stats_json(app: &App) -> Value {
             "repaired": stats.scrub.repaired,
             "last_damage": stats.scrub.last_damage,
         },
-        "compression": compression_json(&stats.compression, settings),
+        "compression": compression_json(&stats.compression, settings, app.node.storage().compress_min_gain()),
     })
 }
 
 /// The settings and the results of compression.
-pub(crate) fn compression_json(stats: &CompressionStats, settings: &Settings) -> Value {
+pub(crate) fn compression_json(stats: &CompressionStats, settings: &Settings, min_gain: u8) -> Value {
     let of = |codec: CodecStats| {
         json!({
             "values": codec.values,
@@ -132,6 +132,7 @@ pub(crate) fn compression_json(stats: &CompressionStats, settings: &Settings) ->
         "codec": codec.map_or("none", Codec::as_str),
         "level": codec.map(|codec| settings.compress_level.unwrap_or(codec.level_default())),
         "threshold_bytes": settings.compress_threshold,
+        "min_gain_percent": min_gain,
         "zstd": of(stats.zstd),
         "gzip": of(stats.gzip),
         "left_raw": stats.left_raw,

@@ -9,7 +9,10 @@ use std::{
     sync::{OnceLock, Weak},
 };
 
-use emberkeep_storage::Role;
+use emberkeep_storage::{
+    Role,
+    compress::{MIN_GAIN_BEFORE_VERSION_4, MIN_GAIN_DEFAULT},
+};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::ConfigStore;
@@ -71,6 +74,16 @@ fn describe_upgrade(version: u16, to: u16) -> String {
         ),
         false => format!("version {version}"),
     }
+}
+
+/// What an operator must know about an upgrade to this version.
+pub(crate) fn upgrade_warning(version: u16) -> Option<String> {
+    (version >= FORMAT_OPERATIONS).then(|| {
+        format!(
+            "from format version {FORMAT_OPERATIONS} on, a new value is compressed only if it shrinks by {MIN_GAIN_DEFAULT} %, so values such \
+             as base64 take more memory: start all nodes with --compress-min-gain {MIN_GAIN_BEFORE_VERSION_4} to keep compressing them"
+        )
+    })
 }
 
 /// Why an earlier release is refused.
@@ -175,9 +188,17 @@ impl ConfigStore {
     /// Marks the directory of this node, and asks no other.
     pub async fn mark_format(&self, version: u16) -> Result<()> {
         let (engine, before) = (self.storage.engine.clone(), self.format_version());
+        let gain_before = engine.compress_min_gain();
         run_blocking(move || engine.upgrade_format_to(version).map_err(Error::from_engine)).await?;
         if self.format_version() > before {
             tracing::info!(version = self.format_version(), "the format of the data directory was upgraded");
+        }
+        // A new copy is marked too, before it has any data.
+        if self.storage.compress_min_gain() != gain_before
+            && self.storage.stats().items > 0
+            && let Some(warning) = upgrade_warning(version)
+        {
+            tracing::warn!("{warning}");
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::node::{
     Node, READY_WAIT,
-    blocking::{INLINE_MAX, run_blocking, run_for},
+    blocking::INLINE_MAX,
     error::{Error, Result},
     time::expiry,
     traffic::HotKey,
@@ -104,10 +104,10 @@ impl Node {
     /// `CorruptRecord` if it cannot be decompressed, `Unsupported` if a newer release wrote it, `WrongType` for a collection.
     pub async fn value(&self, entry: &Entry) -> Result<Value> {
         let entry = self.loaded(entry.clone()).await?;
-        if entry.encoding().is_none() {
-            return entry.value().map_err(Error::from_engine);
+        if entry.value_len() <= INLINE_MAX || !self.storage.must_inflate(&entry) {
+            return self.storage.value_of(&entry);
         }
-        run_for(entry.value_len(), move || entry.value().map_err(Error::from_engine)).await
+        Box::pin(self.storage.run_codec(move |storage| storage.value_of(&entry))).await
     }
 
     /// The longest value in bytes.
@@ -148,7 +148,7 @@ impl Node {
         let bytes = put.key.len() + put.value.len();
         // Rare waits are boxed here and below: a future of more than 1 KiB needs an allocation that is not cached.
         let prepared = if put.value.len() <= INLINE_MAX {
-            self.engine.prepare(key, &Write { level, ..put.write() }).map_err(Error::from_engine)?
+            self.storage.prepare(key, &Write { level, ..put.write() })?
         } else {
             Box::pin(self.prepare_large(namespace, put)).await?
         };
@@ -230,13 +230,14 @@ impl Node {
 
     /// Compresses a large value on a separate thread.
     async fn prepare_large(&self, namespace: u16, put: &Put<'_>) -> Result<Prepared> {
-        let (engine, key, value) = (self.engine.clone(), put.key.to_owned(), put.value.clone());
+        let (key, value) = (put.key.to_owned(), put.value.clone());
         let content_type = put.content_type.map(str::to_owned);
-        run_blocking(move || {
-            let write = Write { content_type: content_type.as_deref(), ..Write::new(&value) };
-            engine.prepare(Key { namespace, bytes: &key }, &write).map_err(Error::from_engine)
-        })
-        .await
+        self.storage
+            .run_codec(move |storage| {
+                let write = Write { content_type: content_type.as_deref(), ..Write::new(&value) };
+                storage.prepare(Key { namespace, bytes: &key }, &write)
+            })
+            .await
     }
 
     /// Passes an op to the engine, and waits if there is no room. Returns its outcome and its LSN.

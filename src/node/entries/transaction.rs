@@ -1,7 +1,7 @@
 //! Locking transactions, and the single operations that need none. Nothing here waits: each call adds what its result depends on
 //! to a barrier.
 
-pub(crate) use emberkeep_storage::{Aborted, StringView, Transaction, Waiter, Watch, Write};
+pub(crate) use emberkeep_storage::{Aborted, Prepared, StringView, Transaction, Waiter, Watch, Write};
 use emberkeep_storage::{Error as EngineError, ErrorKind, Incr, PutOutcome};
 
 use crate::node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error, stream::StreamId};
@@ -34,15 +34,32 @@ impl Node {
         if counts { self.engine.get(key) } else { self.engine.peek(key) }.defer(barrier)
     }
 
-    /// Writes a string. Returns whether its condition held.
+    /// The entries of several keys at one moment, like [`look_up`](Self::look_up).
+    pub(crate) fn look_up_many(
+        &self,
+        keys: &[Key<'_>],
+        counts: bool,
+        barrier: &mut AckBarrier,
+    ) -> Vec<Option<Entry>> {
+        self.engine.get_many(keys, counts, barrier)
+    }
+
+    /// Writes a string, which may be `prepared` already. Returns whether its condition held.
     #[inline]
     pub(crate) fn put_now(
         &self,
         key: Key<'_>,
         write: Write<'_>,
+        prepared: Option<&Prepared>,
         barrier: &mut AckBarrier,
     ) -> Result<bool, Refused> {
-        let outcome = self.engine.put_deferred(key, &write, barrier);
+        let outcome = match prepared {
+            None => self.engine.put_deferred(key, &write, barrier),
+            Some(prepared) => self
+                .engine
+                .put_prepared(prepared, write.expiry, write.condition, write.level)
+                .map(|commit| commit.defer(barrier)),
+        };
         let outcome = outcome.map_err(|e| refused(e, key.bytes.len() + write.value.len()))?;
         Ok(!matches!(outcome, PutOutcome::Refused { .. }))
     }

@@ -4,6 +4,7 @@ pub(super) mod memory_only;
 mod notes;
 pub(super) mod policy;
 mod tier;
+mod values;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -25,6 +26,8 @@ pub(crate) struct Storage {
     pub exports: Arc<Exports>,
     /// Held while a note is written.
     writing_note: Mutex<()>,
+    /// Limits the threads that compress or decompress long values.
+    codec_turns: Arc<tokio::sync::Semaphore>,
 }
 
 impl Storage {
@@ -42,6 +45,7 @@ impl Storage {
             vfs,
             exports: Arc::new(exports),
             writing_note: Mutex::default(),
+            codec_turns: values::codec_turns(),
         })
     }
 

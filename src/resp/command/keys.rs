@@ -16,15 +16,16 @@ use crate::{
         UnixMillis, Value,
         error::{Code, Error},
         messages::Message,
-        transaction::{Refused, StringView, Transaction, Write},
+        transaction::{Prepared, Refused, StringView, Transaction, Write},
     },
     resp::{
         events::{notifications::Event, visible::Visible},
         fail::{Block, Done, Fail},
+        long_values::{DueStrings, UNCOPIED_MIN, write_string},
         redelivery::Ticket,
         session::Session,
         shared::Shared,
-        wire::{number, request::Args},
+        wire::{number, reply::Reply, request::Args},
     },
 };
 
@@ -83,6 +84,8 @@ pub struct Afterwards {
     pub monitored: (Vec<String>, usize),
     /// What the client waits for.
     pub blocks: Option<Box<Block>>,
+    /// The strings of the reply, which are decompressed without locks.
+    pub strings: Option<DueStrings>,
 }
 
 /// A collection that was read. Later writes do not change it.
@@ -270,17 +273,59 @@ impl<'a, 'n> Keys<'a, 'n> {
         self.afterwards.get_or_insert_default().blocks = (self.mode != Mode::Multi).then(|| Box::new(block));
     }
 
-    /// [`get`](Self::get), for a command that does nothing else.
+    /// [`entry`](Self::entry), for a command that does nothing else.
     #[inline]
-    pub fn get_only(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
+    pub fn entry_only(&mut self, key: &[u8]) -> Result<Option<Entry>, Fail> {
         if self.mode == Mode::Multi {
-            return self.get(key);
+            return Ok(self.entry(key));
         }
         let entry = self.shared.node.look_up(self.key(key), self.counts_reads(), &mut self.barrier);
         if entry.as_ref().is_some_and(Entry::is_cold) {
             return Err(Fail::Cold(Vec::from_iter(entry)));
         }
-        value_of(self.or_missed(entry, key))
+        Ok(self.or_missed(entry, key))
+    }
+
+    /// The strings of these keys at one moment, for a command that does nothing else and is not [shared](Self::is_shared). A
+    /// collection counts as absent.
+    pub fn strings_only(&mut self, names: Args<'_>) -> Result<Vec<Option<Entry>>, Fail> {
+        let keys = Vec::from_iter(names.iter().map(|name| self.key(name)));
+        let mut entries = self.shared.node.look_up_many(&keys, self.counts_reads(), &mut self.barrier);
+        let mut cold = Vec::new();
+        for (entry, name) in entries.iter_mut().zip(names.iter()) {
+            match self.or_missed(entry.as_ref(), name) {
+                Some(found) if found.data_type().is_some() => *entry = None,
+                Some(found) if found.is_cold() => cold.push(found.clone()),
+                _ => {}
+            }
+        }
+        if cold.is_empty() { Ok(entries) } else { Err(Fail::Cold(cold)) }
+    }
+
+    /// Makes a string the whole reply. Outside of `MULTI`, a long or compressed one is written after the locks are released.
+    #[inline]
+    pub fn reply_string(&mut self, entry: Option<Entry>, reply: &mut Reply<'_>) -> Done {
+        let is_deferred = |entry: &Entry| {
+            entry.value_len() >= UNCOPIED_MIN || !self.tx.is_unused() && entry.encoding().is_some()
+        };
+        if entry.as_ref().is_some_and(|entry| is_deferred(entry) && entry.data_type().is_none())
+            && !self.is_shared()
+        {
+            self.reply_afterwards(DueStrings { entries: vec![entry], is_array: false });
+            return Ok(());
+        }
+        write_string(self.shared.node.storage(), entry.as_ref(), reply)
+    }
+
+    /// Makes these strings the whole reply, which is written when the locks are released. The transaction must not be shared.
+    pub fn reply_afterwards(&mut self, strings: DueStrings) {
+        self.afterwards.get_or_insert_default().strings = Some(strings);
+    }
+
+    /// The compressed form of an argument, if another thread has made it.
+    #[inline]
+    fn prepared(&self, value: &[u8]) -> Option<&'a Prepared> {
+        self.session.prepared.as_ref()?.find(value)
     }
 
     #[inline]
@@ -317,7 +362,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     ) -> Result<bool, Fail> {
         if self.mode != Mode::Multi && !self.has_passed(deadline) {
             let write = Write { expiry: self.expiry(deadline), condition, ..Write::new(value) };
-            match self.shared.node.put_now(self.key(key), write, &mut self.barrier) {
+            match self.shared.node.put_now(self.key(key), write, self.prepared(value), &mut self.barrier) {
                 Ok(true) => {
                     self.set_events(key, deadline);
                     return Ok(true);
@@ -350,7 +395,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The value of a key, which must be a string if it exists.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
-        value_of(self.entry(key))
+        Ok(self.entry(key).map(|entry| self.shared.node.storage().value_of(&entry)).transpose()?)
     }
 
     /// As [`get`](Self::get), for a command that may read only parts of the string.
@@ -410,7 +455,11 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     fn write(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
-        self.tx.put(self.key(key), &Write { expiry: self.expiry(deadline), ..Write::new(value) });
+        let expiry = self.expiry(deadline);
+        match self.prepared(value) {
+            Some(prepared) => self.tx.put_prepared(prepared, expiry),
+            None => self.tx.put(self.key(key), &Write { expiry, ..Write::new(value) }),
+        }
     }
 
     /// Writes a string, whatever the key held. A deadline in the past deletes the key.
@@ -546,9 +595,4 @@ impl<'a, 'n> Keys<'a, 'n> {
             self.event("del", key);
         }
     }
-}
-
-#[inline]
-fn value_of(entry: Option<Entry>) -> Result<Option<Value>, Fail> {
-    entry.map(|entry| entry.value()).transpose().map_err(|error| Error::from_engine(error).into())
 }

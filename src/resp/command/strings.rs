@@ -9,9 +9,10 @@ use super::{
     options::Words,
 };
 use crate::{
-    node::{Condition, error::Error},
+    node::Condition,
     resp::{
         fail::{Done, Fail},
+        long_values::{DueStrings, write_string},
         wire::{
             number,
             reply::Reply,
@@ -20,20 +21,26 @@ use crate::{
     },
 };
 
+/// `MGET` collects the entries of up to this many keys before it replies. More would take too much memory beside the reply.
+const COLLECTED_MAX: usize = 16 << 10;
+
 pub fn get(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    let value = keys.get_only(&args[1])?;
-    reply.bulk_or_nil(value.as_deref());
-    Ok(())
+    let entry = keys.entry_only(&args[1])?;
+    keys.reply_string(entry, reply)
 }
 
 pub fn mget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    reply.array(args.len() - 1);
-    for key in args.from(1).iter() {
-        let entry = keys.entry(key).filter(|entry| entry.data_type().is_none() && !reply.is_full());
-        let value = entry.map(|entry| entry.value()).transpose().map_err(Error::from_engine)?;
-        reply.bulk_or_nil(value.as_deref());
+    let names = args.from(1);
+    if !keys.is_shared() && names.len() <= COLLECTED_MAX {
+        let entries = keys.strings_only(names)?;
+        keys.reply_afterwards(DueStrings { entries, is_array: true });
+        return Ok(());
     }
-    Ok(())
+    reply.array(names.len());
+    names.iter().try_for_each(|key| {
+        let entry = keys.entry(key).filter(|entry| entry.data_type().is_none() && !reply.is_full());
+        write_string(keys.shared.node.storage(), entry.as_ref(), reply)
+    })
 }
 
 /// The condition for a write.
@@ -216,10 +223,13 @@ pub fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
         }
         change = Some(next);
     }
-    let Some(value) = keys.get(&args[1])? else {
+    let Some(entry) = keys.entry(&args[1]) else {
         reply.nil();
         return Ok(());
     };
+    if entry.data_type().is_some() {
+        return Err(Fail::WRONG_TYPE);
+    }
     let deadline = match change {
         Some(Some((unit, number))) => Some(Some(expiry::deadline("getex", unit, number, keys.now())?)),
         Some(None) => Some(None),
@@ -231,8 +241,7 @@ pub fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     {
         keys.expire(&args[1], deadline);
     }
-    reply.bulk(&value);
-    Ok(())
+    keys.reply_string(Some(entry), reply)
 }
 
 pub fn mset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

@@ -11,7 +11,8 @@ use std::{
     task::{Context, Poll},
 };
 
-use tokio::io::{AsyncRead, ReadBuf};
+use bytes::BufMut;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use crate::net::stream::Stream;
 
@@ -59,6 +60,8 @@ pub fn take_back(buffer: &mut Vec<u8>) {
 
 /// Bytes per read, into a buffer that the connections of a thread share.
 const READ_LEN: usize = 64 << 10;
+/// An argument that lacks this many bytes is worth [`read_long`].
+pub const DIRECT_MIN: usize = 16 << 10;
 
 thread_local! {
     static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_LEN]);
@@ -79,6 +82,15 @@ pub fn poll_read(
         }
         polled.map_ok(|()| read.filled().len())
     })
+}
+
+/// Reads a long request straight into its buffer: the `missing` bytes of an argument, and a little of what follows. The request's
+/// share of the budget covers them.
+pub async fn read_long(stream: &mut Stream, pending: &mut Vec<u8>, missing: usize) -> io::Result<usize> {
+    // Memory grows with the bytes that have arrived, not with those that are only announced.
+    let len = missing.min(32 * pending.len()) + DIRECT_MIN;
+    pending.reserve(len);
+    stream.read_buf(&mut pending.limit(len)).await
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@
 //! the server reads no more requests from it. One that reads nothing gets a `backlog`, and a deadline. A large request first takes its
 //! share of the memory for requests, which both ports use. An idle connection holds no buffers.
 //!
-//! This file has the state and the loop. Its steps are `receive`, `batch`, `cold`, `waits` and `send`.
+//! This file has the state and the loop. Its steps are `receive`, `batch`, `cold`, `offload`, `waits` and `send`.
 
 mod batch;
 mod cold;
+mod offload;
 mod receive;
 mod refusals;
 mod send;
@@ -198,6 +199,7 @@ impl Connection {
             if !matches!(
                 pause,
                 Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_) | Fail::NeedsUpgrade)
+                    | Pause::Compress(_)
             ) {
                 self.loaded = None;
             }
@@ -208,8 +210,9 @@ impl Connection {
                         self.take_pushes(None)?;
                     }
                     self.flush(Until::SentOrAhead).await?;
-                    if self.pending.capacity() > KEPT_LEN_MAX {
-                        self.pending.shrink_to(self.pending.len());
+                    // A long buffer stays only while its request has a share of the budget. The copy frees it whole, for reuse.
+                    if self.pending.capacity() > KEPT_LEN_MAX && self.share.is_empty() {
+                        self.pending = self.pending.clone();
                     }
                     return Ok(());
                 }
@@ -217,10 +220,15 @@ impl Connection {
                 Pause::Slow => {
                     self.flush(Until::SentOrAhead).await?;
                     tokio::task::yield_now().await;
-                    if self.session.client.is_killed() {
-                        return Err(End::Done);
-                    }
-                    self.check_lease().await?;
+                    self.resume().await?;
+                }
+                Pause::Compress(values) => {
+                    Box::pin(self.compress(values)).await?;
+                    self.resume().await?;
+                }
+                Pause::LongReply(strings) => {
+                    Box::pin(self.write_long(strings)).await?;
+                    self.resume().await?;
                 }
                 // The replies so far stay, so that the pipeline still shares one sync.
                 Pause::Again(Fail::Behind(key)) => {
@@ -232,12 +240,10 @@ impl Connection {
                         self.refuse_next(fail);
                         self.flush(Until::SentOrAhead).await?;
                     }
-                    if self.session.client.is_killed() {
-                        return Err(End::Done);
-                    }
-                    self.check_lease().await?;
+                    self.resume().await?;
                 }
                 Pause::Again(fail) => {
+                    self.charge_prepared();
                     self.flush(Until::Sent).await?;
                     match fail {
                         Fail::Blocked(_) if self.blocked.is_some() => {

@@ -27,6 +27,7 @@ use crate::{
         },
         events::visible::Visible,
         fail::{Done, Fail, quoted},
+        long_values::DueStrings,
         sentinel_port,
         session::{Replies, Session},
         shared::Shared,
@@ -125,6 +126,7 @@ impl Runner {
         }
         if session.is_silent {
             outbox.replies.truncate(begin);
+            session.due = None;
         }
         next
     }
@@ -179,7 +181,8 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
                     Err(Fail::text("UNBLOCKED client unblocked via CLIENT UNBLOCK"))
                 }
                 (done, _) => done.map(|is_unused| {
-                    is_short = is_unused && command.group == "string"
+                    // `MGET` needs no transaction either, but may have many keys.
+                    is_short = is_unused && command.group == "string" && command.name != "mget"
                         || args.len() <= SHORT_WORDS_MAX && command.has(Flag::Fast)
                 }),
             }
@@ -195,7 +198,8 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
     }
     let next = finish(shared, &control.session.client, done, begin, reply);
     if matches!(next, Next::Go) {
-        time(control, command, args, reply.len().saturating_sub(begin), is_short);
+        let due_len = control.session.due.as_ref().map_or(0, DueStrings::bytes);
+        time(control, command, args, reply.len().saturating_sub(begin) + due_len, is_short);
     }
     next
 }

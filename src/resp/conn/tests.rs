@@ -19,7 +19,10 @@ use crate::{
         fail::Fail,
         session::Session,
         shared::Shared,
-        wire::request::OwnedArgs,
+        wire::{
+            reply::{Proto, Reply},
+            request::OwnedArgs,
+        },
     },
     settings::Config,
 };
@@ -155,5 +158,32 @@ async fn a_copying_member_does_not_claim_that_there_is_no_password() {
         direct.shared.node.replication().set_complete(is_complete);
         let reply = direct.ask(["AUTH", "pw"]).replies.escape_ascii().to_string();
         assert!(reply.starts_with(wanted), "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn reads_of_a_hot_compressed_value_allocate_only_their_replies() {
+    let (mut direct, value) = (Direct::open().await, "a page ".repeat(4000));
+    direct.run(["SET", "page", &value]);
+    for command in ["GET page", "MGET page", "GETEX page"] {
+        let [allocated, _] = direct.cost(command, 0..4);
+        assert!(allocated < value.len() as u64 + 2000, "{command}: {allocated}");
+    }
+}
+
+#[tokio::test]
+async fn a_long_compressed_reply_is_left_to_another_thread_until_it_is_hot() {
+    let mut direct = Direct::open().await;
+    for command in ["GET", "MGET", "GETEX"] {
+        direct.run(["SET", "page", &"a page ".repeat(100_000)]);
+        let is_slow = [(); 3].map(|()| {
+            let mut replies = direct.ask([command, "page"]).replies;
+            let (storage, due) = (direct.shared.node.storage(), direct.session.due.take());
+            let is_slow = due.as_ref().is_some_and(|due| due.is_slow(storage));
+            due.iter().for_each(|due| due.write(storage, &mut Reply::new(&mut replies, Proto::Two)).unwrap());
+            assert_eq!(replies.len() / 100, 7000);
+            is_slow
+        });
+        assert_eq!(is_slow, [true, true, false], "{command}");
     }
 }

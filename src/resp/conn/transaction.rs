@@ -25,6 +25,7 @@ use crate::{
         },
         events::{changes::ByClient, notifications::Event},
         fail::{Done, Fail, NO_MEMORY, too_long},
+        long_values::{DueStrings, OFFLOADED_MIN},
         session::{Executed, QUEUE_BYTES_MAX, Queue, Rerun, Session, Watched},
         wire::{
             reply::Reply,
@@ -155,7 +156,7 @@ pub fn in_transaction(command: &Command) -> Option<(OnKeys, Mode)> {
     }
 }
 
-/// Runs `work` as one transaction, and then publishes its events. If it fails, nothing is written.
+/// Runs `work` as one transaction, and then publishes its events. If `work` or the commit fails, nothing is written.
 #[inline]
 pub fn on_keys<T>(
     control: &mut Control<'_>,
@@ -196,12 +197,13 @@ pub fn on_keys<T>(
     control.barrier.and(beside);
     let (value, namespace, afterwards) = done?;
     control.session.namespace = namespace;
-    afterwards.map_or(Ok(()), |afterwards| follow_up(control, *afterwards)).map(|()| value)
+    afterwards.map_or(Ok(()), |afterwards| follow_up(control, *afterwards, reply)).map(|()| value)
 }
 
 fn follow_up(
     control: &mut Control<'_>,
-    Afterwards { events, messages, tickets, monitored, blocks }: Afterwards,
+    Afterwards { events, messages, tickets, monitored, blocks, strings }: Afterwards,
+    reply: &mut Reply<'_>,
 ) -> Done {
     let (shared, barrier) = (control.shared, *control.barrier);
     for Event { name, namespace, key } in events {
@@ -217,7 +219,22 @@ fn follow_up(
         .for_each(|message| _ = shared.node.messages.publish(Message { barrier, ..message }, true));
     monitored.0.iter().for_each(|line| shared.hub.show(line));
     control.session.tickets.extend(tickets);
+    strings.map_or(Ok(()), |strings| reply_with(control, strings, reply))?;
     blocks.map_or(Ok(()), |block| Err(Fail::Blocked(block)))
+}
+
+/// Writes the reply now, or leaves a long one to the connection.
+fn reply_with(control: &mut Control<'_>, strings: DueStrings, reply: &mut Reply<'_>) -> Done {
+    let (storage, len, len_max) =
+        (control.shared.node.storage(), strings.bytes(), control.shared.message_len_max());
+    if len > len_max {
+        return Err(too_long(len_max));
+    }
+    if strings.only_long().is_none() && (len < OFFLOADED_MIN || !strings.is_slow(storage)) {
+        return strings.write(storage, reply);
+    }
+    control.session.due = Some(strings);
+    Ok(())
 }
 
 /// The row of a queued command.

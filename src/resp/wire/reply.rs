@@ -106,6 +106,12 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
+    /// Begins a string. The caller adds its `len` bytes, and then the returned ones.
+    pub(crate) fn begin_bulk(&mut self, len: usize) -> &'static [u8] {
+        self.number(b'$', len as i64);
+        b"\r\n"
+    }
+
     /// Several strings.
     pub fn bulks<const N: usize>(&mut self, texts: [&str; N]) {
         texts.into_iter().for_each(|text| self.bulk(text.as_bytes()));

@@ -197,6 +197,11 @@ impl Parser {
         self.announced.max(arrived) + size_of_val(&*self.ranges)
     }
 
+    /// The bytes that the last announced argument of an incomplete request still lacks.
+    pub(crate) fn missing_len(&self, arrived: usize) -> usize {
+        self.announced.saturating_sub(arrived)
+    }
+
     /// The range of the first argument after the name of the command; `None` for an inline command.
     pub fn key_range(&self) -> Option<(usize, usize)> {
         if self.inline.is_some() { None } else { self.ranges.get(1).copied() }

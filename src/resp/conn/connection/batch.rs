@@ -10,6 +10,7 @@ use crate::{
         command::{control::Control, row::Waits},
         conn::{buffers, prefetch, run::Next, transaction},
         fail::Fail,
+        long_values::{DueStrings, OFFLOADED_MIN, ValuesAt},
         wire::{
             reply::Reply,
             request::{Broken, OwnedArgs},
@@ -31,6 +32,10 @@ pub(super) enum Pause {
     /// The next request runs again when the cause of this failure has ended.
     Again(Fail),
     Wait(Waits, OwnedArgs),
+    /// The next request runs when its long values are compressed.
+    Compress(ValuesAt),
+    /// The reply to the last request needs these long values.
+    LongReply(DueStrings),
     /// The connection ends.
     Close,
     /// The next bytes are not a request.
@@ -87,14 +92,24 @@ impl Connection {
                 at += len;
                 continue;
             }
+            if len >= OFFLOADED_MIN
+                && self.session.prepared.is_none()
+                && self.session.queue.is_none()
+                && let Some(values) = ValuesAt::of(args, self.shared.node.settings())
+            {
+                break Pause::Compress(values);
+            }
             commands += 1;
             match self.runner.run(&self.shared, &mut self.session, args, &mut self.outbox) {
                 Next::Go => {
                     at += len;
                     (self.no_room_since, self.blocked, self.session.blocking) = (None, None, Blocking::No);
-                    self.session.rerun = None;
+                    (self.session.rerun, self.session.prepared) = (None, None);
                     // A stuck client delays a pipeline only once.
                     self.session.overtakes &= at < self.pending.len();
+                    if let Some(strings) = self.session.due.take() {
+                        break Pause::LongReply(strings);
+                    }
                     if self.session.timed_until > ends_at
                         && at < self.pending.len()
                         && self.session.rest_of_exec.is_empty()

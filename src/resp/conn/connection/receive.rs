@@ -73,12 +73,16 @@ impl Connection {
         let may_wait = blocked.is_none()
             && session.queue.as_ref().is_none_or(|queue| queue.share.is_empty())
             && session.watched.as_ref().is_none_or(|watched| watched.share.is_empty());
+        let missing = parser.missing_len(pending.len());
         let read = async {
             if !take_memory(&shared.requests, share, needed, may_wait).await {
                 return Event::NoMemory;
             }
             if let Some(len) = backlog.as_mut().and_then(|backlog| backlog.take_requests(pending)) {
                 return Event::Read(Ok(len));
+            }
+            if missing >= buffers::DIRECT_MIN && !share.is_empty() {
+                return Event::Read(buffers::read_long(stream, pending, missing).await);
             }
             let mut keep = |bytes: &[u8]| {
                 buffers::lend(pending);

@@ -26,7 +26,7 @@ impl Connection {
             let fail = transaction::refused(&mut self.session, parser.args(&self.pending), fail);
             self.pending.drain(..len);
             (self.begun, self.share, self.blocked, self.loaded, self.session.rerun) = Default::default();
-            self.session.blocking = Blocking::No;
+            (self.session.blocking, self.session.prepared) = (Blocking::No, None);
             if self.session.replies == Replies::On {
                 self.refuse(&fail);
             }

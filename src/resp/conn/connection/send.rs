@@ -1,17 +1,29 @@
 //! Sends replies, pushed messages and dumps, as fast as the client reads them.
 
-use std::{future::poll_fn, io, sync::atomic::Ordering, task::Poll};
+use std::{
+    future::poll_fn,
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::atomic::Ordering,
+    task::Poll,
+};
+
+use tokio::io::AsyncWrite;
 
 use super::{Connection, End};
-use crate::resp::{
-    command::pubsub::write_push,
-    conn::{
-        backlog::{Backlog, Until, poll_send},
-        buffers, dump,
-        outbox::Outbox,
+use crate::{
+    node::Value,
+    resp::{
+        command::pubsub::write_push,
+        conn::{
+            backlog::{Backlog, Until, poll_send},
+            buffers, dump,
+            outbox::Outbox,
+        },
+        events::hub::Push,
+        redelivery::Redelivery,
+        wire::reply::Reply,
     },
-    events::hub::Push,
-    redelivery::Redelivery,
 };
 
 /// Replies are sent when they reach this number of bytes, even in the middle of a batch.
@@ -20,14 +32,44 @@ pub(super) const SEND_FROM: usize = 1 << 20;
 impl Connection {
     /// Waits until the replies may be released, and sends them.
     pub(super) async fn flush(&mut self, until: Until) -> Result<(), End> {
+        let may_go_on = self.release().await;
+        self.send(if may_go_on { until } else { Until::Sent }).await?;
+        if may_go_on { Ok(()) } else { Err(End::Done) }
+    }
+
+    /// Waits until the replies may be released. Returns false if an error has replaced them.
+    async fn release(&mut self) -> bool {
         let Connection { outbox, shared, group_commit, session, .. } = self;
         let may_go_on = outbox.release(shared, group_commit, session.proto).await;
         if !may_go_on {
-            // An error has replaced the replies that the tickets belong to.
+            // The tickets belong to the replaced replies.
             session.tickets.clear();
         }
-        self.send(if may_go_on { until } else { Until::Sent }).await?;
-        if may_go_on { Ok(()) } else { Err(End::Done) }
+        may_go_on
+    }
+
+    /// As [`flush`](Self::flush), with a string as the last reply. Copies only what the socket does not take at once. There must be
+    /// no backlog.
+    pub(super) async fn flush_with(&mut self, string: Value) -> Result<(), End> {
+        let end = Reply::new(&mut self.outbox.replies, self.session.proto).begin_bulk(string.len());
+        if !self.release().await {
+            return self.send(Until::Sent).await.and(Err(End::Done));
+        }
+        let Connection { stream, shared, outbox: Outbox { replies, .. }, .. } = self;
+        let mut unsent = &mut [&replies[..], &string, end].map(IoSlice::new)[..];
+        while !unsent.is_empty()
+            && let Poll::Ready(sent @ 1..) =
+                poll_fn(|cx| Poll::Ready(Pin::new(&mut *stream).poll_write_vectored(cx, unsent))).await?
+        {
+            shared.counters.written_bytes.fetch_add(sent as u64, Ordering::Relaxed);
+            IoSlice::advance_slices(&mut unsent, sent);
+        }
+        let rest = Vec::from_iter(unsent.iter().map(|slice| &slice[..])).concat();
+        buffers::take_back(replies);
+        *replies = rest;
+        // A slow client must not hold the value too.
+        drop(string);
+        self.send(Until::SentOrAhead).await
     }
 
     /// Moves `first`, and the messages that have arrived, to the outbox.

@@ -47,6 +47,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Checks that requests may still run, after other tasks have run.
+    pub(super) async fn resume(&mut self) -> Result<(), End> {
+        if self.session.client.is_killed() { Err(End::Done) } else { self.check_lease().await }
+    }
+
     /// Lets the first pending request wait for elements.
     pub(super) fn block(&mut self, block: Block) {
         let mut parser = Parser::new(usize::MAX >> 1);
