@@ -87,7 +87,7 @@ impl InflatedCache {
             _ if blob.type_tag() != 0 => Err(Error::wrong_type()),
             _ if blob.is_cold() => Err(Error::cold()),
             None => Ok(blob.clone()),
-            Some(encoding) => self.get(blob).map_or_else(|| self.admit(blob, encoding, BYTES_MAX), Ok),
+            Some(encoding) => self.get(blob).map_or_else(|| self.admit(blob, encoding, None), Ok),
         }
     }
 
@@ -100,7 +100,7 @@ impl InflatedCache {
         match self.get(entry.blob()) {
             Some(raw) => Ok(Value::shared(raw)),
             None if self.note_miss(entry, limit) => {
-                self.admit(entry.blob(), encoding, limit).map(Value::shared)
+                self.admit(entry.blob(), encoding, Some(limit)).map(Value::shared)
             }
             None => entry.value(),
         }
@@ -141,8 +141,8 @@ impl InflatedCache {
         is_repeated
     }
 
-    /// Decompresses a string and keeps it. The cache does not grow beyond `limit` for it.
-    fn admit(&self, compressed: &Blob, encoding: Encoding, limit: u64) -> Result<Blob> {
+    /// Decompresses a string and keeps it. With the `limit` of a whole read, it displaces no string that is in use.
+    fn admit(&self, compressed: &Blob, encoding: Encoding, limit: Option<u64>) -> Result<Blob> {
         let head = Put { encoding: None, ..compressed.head() };
         let raw = Blob::of_string(&head, compress::inflate(compressed.value(), encoding)?);
         // The clone has the id, because a blob with very many references is cloned to another address.
@@ -150,9 +150,16 @@ impl InflatedCache {
         let (id, mut queue) = (id_of(&compressed), lock(&self.queue));
         if self.get(&compressed).is_none() {
             // Partial reads may have filled more than `limit`.
-            let bytes_max = limit.max(queue.bytes).min(BYTES_MAX);
-            queue.bytes += charge_of(&compressed, &raw);
-            self.evict(&mut queue, bytes_max);
+            let bytes_max = limit.map_or(BYTES_MAX, |limit| limit.max(queue.bytes).min(BYTES_MAX));
+            let charge = charge_of(&compressed, &raw);
+            let others_max = bytes_max.saturating_sub(charge);
+            if !self.evict(&mut queue, others_max, true) {
+                if limit.is_some() {
+                    return Ok(raw);
+                }
+                self.evict(&mut queue, others_max, false);
+            }
+            queue.bytes += charge;
             let cached = Cached { id, raw: raw.clone(), is_used: false };
             self.shard(id).strings.insert_unique(id, cached, |cached| cached.id);
             queue.compressed.push_back(compressed);
@@ -160,18 +167,15 @@ impl InflatedCache {
         Ok(raw)
     }
 
-    fn evict(&self, queue: &mut Queue, bytes_max: u64) {
-        // One turn at most, because other threads mark strings meanwhile.
-        let mut chances = queue.compressed.len();
-        while queue.bytes > bytes_max
-            && let Some(oldest) = queue.compressed.pop_front()
-        {
+    /// Moves the clock hand by at most one turn, until `bytes_max` are left. Returns whether they are.
+    fn evict(&self, queue: &mut Queue, bytes_max: u64, spares_used: bool) -> bool {
+        for _ in 0..queue.compressed.len() {
+            let Some(oldest) = queue.compressed.pop_front_if(|_| queue.bytes > bytes_max) else { break };
             let id = id_of(&oldest);
             let mut shard = self.shard(id);
             let mut found =
                 shard.strings.find_entry(id, |cached| cached.id == id).expect("both have each string");
-            if std::mem::take(&mut found.get_mut().is_used) && chances > 0 {
-                chances -= 1;
+            if std::mem::take(&mut found.get_mut().is_used) && spares_used {
                 queue.compressed.push_back(oldest);
             } else {
                 let (evicted, _) = found.remove();
@@ -179,5 +183,6 @@ impl InflatedCache {
                 queue.bytes -= charge_of(&oldest, &evicted.raw);
             }
         }
+        queue.bytes <= bytes_max
     }
 }
