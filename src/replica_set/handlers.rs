@@ -170,7 +170,7 @@ impl Answer for PeerHandlers {
     fn status(&self) -> Reporting<'_> {
         Box::pin(async {
             let told = self.ask_leader().await;
-            let mut status = self.facts().status();
+            let mut status = self.own_status();
             // A primary of preview 2 leaves out some fields.
             for (name, value) in told.iter().filter_map(Value::as_object).flatten() {
                 status[name] = value.clone();
@@ -271,7 +271,7 @@ impl Respond for PeerHandlers {
                     });
                     return noted.await.map(|()| vec![]).map_err(|error| error.to_string());
                 }
-                STATUS => return Ok(self.facts().status().to_string().into_bytes()),
+                STATUS => return Ok(self.own_status().to_string().into_bytes()),
                 REPORT => return serde_json::to_vec(&self.report()).map_err(|error| error.to_string()),
                 CHANGE => {
                     let change = serde_json::from_slice(&request).map_err(|error| error.to_string())?;

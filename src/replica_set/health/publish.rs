@@ -149,6 +149,19 @@ impl PeerHandlers {
             last_lags: self.last_lags.extrapolated(&self.node.stats()),
         }
     }
+
+    /// The status of the set. A primary lists a member until its removal is committed: before that, the others may still need the
+    /// old quorum, and an operator must not stop another node.
+    pub(crate) fn own_status(&self) -> serde_json::Value {
+        let mut facts = self.facts();
+        if facts.primary == Some(facts.own) {
+            for (id, member, votes) in self.consensus.committed_members() {
+                facts.members.entry(id).or_insert(member);
+                facts.voters.extend(votes.then_some(id));
+            }
+        }
+        facts.status()
+    }
 }
 
 /// Publishes until the member stops.

@@ -319,6 +319,15 @@ impl Consensus {
         now.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
+    /// The members of the last committed configuration, and whether each votes.
+    pub(crate) fn committed_members(&self) -> Vec<(u64, Member, bool)> {
+        let config = self.raft.metrics().borrow_watched().committed_membership_config.clone();
+        config
+            .nodes()
+            .map(|(id, member)| (*id, member.clone(), config.voter_ids().any(|voter| voter == *id)))
+            .collect()
+    }
+
     /// The members that vote. The others are remote, or still copy the data.
     pub fn voters(&self) -> BTreeSet<u64> {
         self.raft.voter_ids().collect()
