@@ -107,7 +107,8 @@ settings! {
     Scripts "script-memory" "SIZE", parse_memory_limit, field script_memory: usize = 256 << 20;
     /// Memory for all clients that do not read their replies, as in a long pipeline. Beyond it the largest is
     /// disconnected [default: 512MiB]
-    Network "max-unread" "SIZE", parse_memory_limit, field unread_max: usize = UNREAD_MAX;
+    Network "max-unread" "SIZE", parse_memory_limit, field unread_max: usize = UNREAD_MAX,
+        set |c, bytes| (c.unread_max, c.server.http.inflated_bytes_max) = (bytes, inflated_budget(bytes));
     /// The keyspace notifications to publish, in the letters of Redis, such as Ex [default: no events]
     Network "notify-keyspace-events" "LETTERS" .directive("notify-keyspace-events", published_letters), parse_letters,
         field notifications: Option<String> = None;

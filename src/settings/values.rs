@@ -257,6 +257,12 @@ pub(super) fn parse_percent(text: &str) -> Result<u8, &'static str> {
         .ok_or("name a whole percentage up to 100, such as 95")
 }
 
+/// The memory for HTTP replies that are decompressed or loaded. It bounds them until their clients count as not reading, which takes a
+/// second. It exceeds a low `--max-unread`, so that such clients are disconnected before they hold all of it.
+pub(super) fn inflated_budget(unread_max: usize) -> u64 {
+    (unread_max as u64).saturating_mul(2).clamp(64 << 20, 512 << 20)
+}
+
 pub(super) fn parse_gain(text: &str) -> Result<u8, &'static str> {
     let percent = parse_percent(text).ok().filter(|percent| (1..100).contains(percent));
     percent.ok_or("name a whole percentage from 1 to 99, such as 30")

@@ -4,7 +4,7 @@
 mod mappings;
 mod starts;
 
-use crate::support::{Node, budget, size::sized};
+use crate::support::{Node, budget, size::sized, wire::Client};
 
 /// So much that everything that does not grow with the data (threads, buffers, the runtime) is a small part.
 const DATA_BYTES: usize = 200 << 20;
@@ -40,4 +40,21 @@ fn the_start_up_block_tells_where_the_limit_comes_from_and_warns_of_one_out_of_r
     assert!(said.contains(", 10 % of ") && !said.contains("would be killed"), "{said}");
     server.set_flags(&["--max-memory", "1000TiB"]).restart();
     assert!(server.output().contains("more than this process may use"));
+}
+
+/// Regression: they took up to 512 MiB before the first client was disconnected.
+#[test]
+fn decompressed_replies_that_are_not_read_stay_near_max_unread() {
+    budget::reserve(2);
+    let server = Node::start(&["--memory-only", "--max-unread", "32MiB"]);
+    server.put("k", &vec![b'x'; 16 << 20]);
+    let before = server.process().memory("VmHWM").unwrap();
+    let _clients = [(); 24].map(|()| {
+        let mut client = Client::connect(server.http);
+        client.send("GET /v1/keys/k HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        client
+    });
+    server.says("exceed --max-unread");
+    let grown = server.process().memory("VmHWM").unwrap().saturating_sub(before);
+    assert!(grown < 100 << 20, "{grown}");
 }
