@@ -306,15 +306,19 @@ impl<'a, 'n> Keys<'a, 'n> {
     #[inline]
     pub fn reply_string(&mut self, entry: Option<Entry>, reply: &mut Reply<'_>) -> Done {
         let is_deferred = |entry: &Entry| {
-            entry.value_len() >= UNCOPIED_MIN || !self.tx.is_unused() && entry.encoding().is_some()
+            !self.is_shared()
+                && entry.data_type().is_none()
+                && (entry.value_len() >= UNCOPIED_MIN || !self.tx.is_unused())
         };
-        if entry.as_ref().is_some_and(|entry| is_deferred(entry) && entry.data_type().is_none())
-            && !self.is_shared()
+        if let Some(short) = entry.as_ref().and_then(Entry::plain).filter(|plain| plain.len() < UNCOPIED_MIN)
         {
+            reply.bulk(short);
+        } else if entry.as_ref().is_some_and(is_deferred) {
             self.reply_afterwards(DueStrings { entries: vec![entry], is_array: false });
-            return Ok(());
+        } else {
+            write_string(self.shared.node.storage(), entry.as_ref(), reply)?;
         }
-        write_string(self.shared.node.storage(), entry.as_ref(), reply)
+        Ok(())
     }
 
     /// Makes these strings the whole reply, which is written when the locks are released. The transaction must not be shared.
