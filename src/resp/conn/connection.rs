@@ -196,11 +196,12 @@ impl Connection {
         self.check_lease().await?;
         loop {
             let pause = self.batch();
-            if !matches!(
-                pause,
-                Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_) | Fail::NeedsUpgrade)
-                    | Pause::Compress(_)
-            ) {
+            let needs_loaded = match pause {
+                Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_) | Fail::NeedsUpgrade) => true,
+                Pause::Compress(_) | Pause::LongReply(_) => !self.pending.is_empty(),
+                _ => false,
+            };
+            if !needs_loaded {
                 self.loaded = None;
             }
             match pause {
