@@ -50,7 +50,7 @@ def load(path: Path) -> dict[str, Result]:
 
 
 def dump(results: dict[str, Result]) -> str:
-    """JSON with one line for each row, so that a diff shows which rows were measured again."""
+    """JSON with one line for each row, which keeps diffs readable."""
     return "{\n" + ",\n".join(f"{json.dumps(name)}: {json.dumps(vars(result))}" for name, result in results.items()) + "\n}\n"
 
 

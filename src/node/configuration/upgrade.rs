@@ -76,7 +76,7 @@ fn describe_upgrade(version: u16, to: u16) -> String {
     }
 }
 
-/// What an operator must know about an upgrade to this version.
+/// Returns a warning if this version raises the default of `--compress-min-gain`.
 pub(crate) fn upgrade_warning(version: u16) -> Option<String> {
     (version >= FORMAT_OPERATIONS).then(|| {
         format!(

@@ -1,4 +1,4 @@
-//! Compression and decompression of values. That of long ones runs on other threads, so that it delays no short request.
+//! Compresses and decompresses values. Other threads handle the long ones, so that short requests do not wait.
 
 use std::{num::NonZero, sync::Arc};
 

@@ -13,7 +13,7 @@ use crate::{
 const LIMIT_PART: u64 = 8;
 
 impl Engine {
-    /// As [`Entry::value`], but a value that is read often is decompressed only once. Locks no key.
+    /// As [`Entry::value`], but caches the decompressed form of a value that is read often. Locks no key.
     ///
     /// # Errors
     /// As [`Entry::value`].
