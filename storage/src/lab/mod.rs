@@ -71,7 +71,7 @@ impl Machine {
     }
 
     /// Opens the engine on a wrapper of the disk.
-    fn open_on(&self, disk: Arc<dyn Vfs>, settings: &Settings, seed: u64) -> Result<Engine> {
+    pub(crate) fn open_on(&self, disk: Arc<dyn Vfs>, settings: &Settings, seed: u64) -> Result<Engine> {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.disk.op_count().to_le_bytes());

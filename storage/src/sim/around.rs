@@ -16,6 +16,10 @@ pub trait Around: fmt::Debug + Send + Sync + 'static {
     fn rename(&self, inner: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {
         inner.rename(from, to)
     }
+    /// Instead of `Vfs::remove_file`.
+    fn remove_file(&self, inner: &dyn Vfs, path: &Path) -> io::Result<()> {
+        inner.remove_file(path)
+    }
     /// Instead of `Vfs::sync_dir`.
     fn sync_dir(&self, inner: &dyn Vfs, dir: &Path) -> io::Result<()> {
         inner.sync_dir(dir)
@@ -85,7 +89,7 @@ impl Vfs for Wrapped {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove_file(path)
+        self.around.remove_file(&*self.inner, path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {

@@ -182,6 +182,8 @@ fn compacted(core: &Core, frees: bool) {
 fn checkpoint(core: &Core, stopping: &Stopping) {
     // Rest of the pause after a snapshot that failed or was taken for lack of space.
     let mut rest = Duration::ZERO;
+    // The last snapshot whose result the waiting writes have learnt. Users take snapshots too.
+    let mut reported = core.checkpointer.last();
     while stopping.sleep(CHECKPOINT_EVERY) {
         rest = rest.saturating_sub(CHECKPOINT_EVERY);
         let (noted, space) = (core.wal.progress(), core.wal.space());
@@ -193,7 +195,11 @@ fn checkpoint(core: &Core, stopping: &Stopping) {
         if !(core.checkpoint_due() || for_space && core.snapshot_would_free()) {
             if space == Space::Short {
                 // Log readers may hold segments that no start needs.
-                compacted(core, core.prune_log() > 0);
+                let has_pruned = core.prune_log() > 0;
+                if has_pruned || !core.checkpointer.is_running() {
+                    let before = std::mem::replace(&mut reported, core.checkpointer.last());
+                    compacted(core, has_pruned || before != reported);
+                }
             } else if !for_space {
                 core.wal.sleep_while_idle(noted, WHEN_IDLE);
             }
@@ -217,6 +223,7 @@ fn checkpoint(core: &Core, stopping: &Stopping) {
                 false
             }
         };
+        reported = core.checkpointer.last();
         compacted(core, frees);
     }
 }

@@ -115,7 +115,9 @@ impl Core {
                 (begin, begin_crc) = self.applied();
             }
         }
-        let meta = self.write_snapshot(begin.0, begin_crc).inspect_err(|_| self.discard(begin.0))?;
+        let written = self.write_snapshot(begin.0, begin_crc);
+        self.cap_room();
+        let meta = written.inspect_err(|_| self.discard(begin.0))?;
         if let Err(e) = self.adopt(&meta) {
             // If writing the MANIFEST has failed, it may name the snapshot, so this keeps it.
             if self.wal.halt().cause().is_none() {

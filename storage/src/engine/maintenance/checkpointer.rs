@@ -15,6 +15,8 @@ pub(crate) struct Checkpointer {
     running: AtomicBool,
     /// Bytes on the disk of the snapshot that is being taken.
     pub(crate) written: AtomicU64,
+    /// While that snapshot deletes files: the room that it had before. Otherwise `u64::MAX`.
+    pub(super) room_max: AtomicU64,
     /// Blocks of snapshots that were written or verified.
     steps: AtomicU64,
     /// The LSN at which the last snapshot begins; 0 if there is none.
@@ -42,6 +44,7 @@ impl Checkpointer {
         Checkpointer {
             running: AtomicBool::new(false),
             written: AtomicU64::new(0),
+            room_max: AtomicU64::new(u64::MAX),
             steps: AtomicU64::new(0),
             last: AtomicU64::new(snapshot.map_or(0, |s| s.begin)),
             last_at: AtomicU64::new(at.0),
@@ -125,6 +128,7 @@ pub(crate) struct Turn<'a>(&'a Checkpointer);
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.0.written.store(0, Ordering::Relaxed);
+        self.0.room_max.store(u64::MAX, Ordering::SeqCst);
         self.0.running.store(false, Ordering::SeqCst);
     }
 }

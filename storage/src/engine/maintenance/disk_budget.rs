@@ -6,7 +6,10 @@
 //!
 //! Not here: which writes the log admits (`wal::staging::admission`).
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    sync::atomic::Ordering::{Relaxed, SeqCst},
+    time::Duration,
+};
 
 use super::disk_gauges::UNLIMITED;
 use crate::{
@@ -125,7 +128,7 @@ impl Core {
         if !self.has_log() {
             return;
         }
-        let (free, wanted) = (self.free_for_snapshot(), self.next_snapshot_bytes());
+        let (free, wanted) = (self.room_for_snapshot(), self.next_snapshot_bytes());
         let (spendable, data) = (free.saturating_sub(wanted), self.data_bytes());
         let margin = self.member_margin(spendable);
         self.disk.member_margin.store(margin, Relaxed);
@@ -222,6 +225,19 @@ impl Core {
         self.free_space().saturating_add(self.checkpointer.written.load(Relaxed))
     }
 
+    /// Keeps the room from growing until the running snapshot ends. The files that it deletes return its reserve, which would
+    /// otherwise count twice, and the log would take the room of the next snapshot.
+    pub(super) fn cap_room(&self) {
+        self.checkpointer.room_max.store(self.free_for_snapshot(), SeqCst);
+    }
+
+    /// As [`free_for_snapshot`](Self::free_for_snapshot), within [the cap](Self::cap_room).
+    fn room_for_snapshot(&self) -> u64 {
+        // In this order, a sum that counts twice always comes with its cap.
+        let (free, room_max) = (self.free_space(), self.checkpointer.room_max.load(SeqCst));
+        free.saturating_add(self.checkpointer.written.load(Relaxed)).min(room_max)
+    }
+
     /// Free bytes on the disk; unlimited if the file system does not report them.
     pub(crate) fn free_space(&self) -> u64 {
         self.vfs.free_space(&self.settings.data_dir).unwrap_or(UNLIMITED)
@@ -235,4 +251,68 @@ fn unused_by(tier: &Tier) -> f64 {
 
 fn known(capacity: u64) -> Option<u64> {
     (capacity != UNLIMITED).then_some(capacity)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io,
+        path::Path,
+        sync::{Arc, OnceLock, Weak},
+    };
+
+    use super::*;
+    use crate::{
+        Settings, Write,
+        clock::UnixMillis,
+        lab::Machine,
+        random::Random,
+        sim::{
+            around::{Around, wrap},
+            disk::SimDisk,
+        },
+        vfs::Vfs,
+    };
+
+    /// Updates the budget after each deletion, as the preparer may, and expects no room for the log.
+    #[derive(Debug)]
+    struct StaysFull(Arc<OnceLock<Weak<Core>>>);
+
+    impl Around for StaysFull {
+        fn remove_file(&self, inner: &dyn Vfs, path: &Path) -> io::Result<()> {
+            inner.remove_file(path)?;
+            if let Some(core) = self.0.get().and_then(Weak::upgrade) {
+                core.keep_room_for_snapshot();
+                assert_eq!(core.wal.space(), Space::Full, "after {}", path.display());
+            }
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_pruned_log_does_not_count_beside_the_reserve_of_its_snapshot() {
+        let (machine, core) = (Machine::new(SimDisk::new(), UnixMillis(1), None), Arc::default());
+        let vfs = wrap(Arc::new(machine.disk.clone()), StaysFull(Arc::clone(&core)));
+        let settings = Settings {
+            segment_bytes: 64 << 10,
+            staging_bytes: 16 << 10,
+            max_key_bytes: 64,
+            max_value_bytes: 4000,
+            ..Settings::new("/data")
+        };
+        let (engine, mut random) = (machine.open_on(vfs, &settings, 1).unwrap(), Random::from_seed([1; 32]));
+        for key in 0..100 {
+            let value = Vec::from_iter((0..3800).map(|_| random.next_u64() as u8));
+            engine.put(key.to_string().as_str(), Write::new(&value)).unwrap().wait().unwrap();
+            engine.step().unwrap();
+        }
+        // The snapshot fits, but its slack does not.
+        let used: u64 = machine.disk.tree().into_iter().map(|(_, len)| len).sum();
+        machine.disk.set_capacity(Some(used + 400_000));
+        engine.step().unwrap();
+        core.set(Arc::downgrade(&engine.core)).unwrap();
+        assert!(engine.checkpoint().unwrap().pruned_segments > 3);
+        engine.step().unwrap();
+        assert_eq!(engine.core.wal.space(), Space::Full);
+    }
 }
