@@ -87,7 +87,9 @@ pub(crate) async fn coordinate(
     let settled = Situation::of(zone, &own, &stopped).map_err(interrupted)?;
     settled.check_survivors(allows_missing).map_err(interrupted)?;
 
-    let plans = settled.plans(emberkeep_client::peer::nonce(), || random.next_u64() | 1);
+    let mut plans = settled.plans(emberkeep_client::peer::nonce(), || random.next_u64() | 1);
+    let not_awaited = inquiry.not_awaited(&stopped);
+    plans.iter_mut().for_each(|(_, plan)| plan.nodes.extend_from_slice(&not_awaited));
     // The founders come last, because one of release 0.2.0 acts on any stored plan.
     for are_founders in [false, true] {
         progress.advance();

@@ -1,6 +1,11 @@
 //! The switch to another zone, and the recovery from the loss of one.
 
-use std::{fs, path::PathBuf, process::Command, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use emberkeep_client::slot_of;
 
@@ -13,6 +18,7 @@ use crate::support::{
 
 const TWO_SITES: &[&str] = &["east", "east", "east", "west", "west", "west"];
 const THREE_SITES: &[&str] = &["east", "north", "west"];
+const RECOVER_ROUTE: &str = "/cluster/recover?zone=west&accept_data_loss=true";
 const RECOVER: &str = "cluster recover --zone west --accept-data-loss";
 
 /// Each node has an empty configuration file, without which it does not start.
@@ -45,7 +51,7 @@ fn lose(nodes: &mut Cluster, lost: &[usize], survivor: usize) {
 
 /// Orders a recovery, without waiting for the outcome.
 fn order_recovery(node: &Node) {
-    node.client().ok("POST", "/cluster/recover?zone=west&accept_data_loss=true", &[], b"").unwrap();
+    node.client().ok("POST", RECOVER_ROUTE, &[], b"").unwrap();
 }
 
 fn bring_back_east(set: &mut Cluster, book: &mut Book) {
@@ -114,15 +120,20 @@ fn a_founder_that_fails_before_its_first_write_does_not_replace_a_site_that_has_
     set.expect(&book);
 }
 
-/// Node 3 founds a set and is killed before node 4 has joined it. The east then returns, and takes a write.
-fn returned_behind_a_founder() -> (Cluster, Book) {
+fn lost_with_a_survivor_that_cannot_restart() -> (Cluster, Book) {
     let mut set = start(&Site::new(), 1, &TWO_SITES[..5], &[]);
     // The other survivor has the shorter log, so node 3 is the founder.
     set[4].kill();
-    let mut book = fill(&set);
+    let book = fill(&set);
     lose(&mut set, &[0, 1, 2], 3);
     set[4].serve();
     allow_startup(&set[4], false);
+    (set, book)
+}
+
+/// Node 3 founds a set and is killed before node 4 has joined it. The east then returns, and takes a write.
+fn returned_behind_a_founder() -> (Cluster, Book) {
+    let (mut set, mut book) = lost_with_a_survivor_that_cannot_restart();
     order_recovery(&set[3]);
     set[4].end();
     set[3].insist("PUT", &key_target("founded"), b"1");
@@ -139,15 +150,62 @@ fn a_founder_that_restarts_does_not_replace_a_returned_site_that_is_starting() {
     let segments = [0, 1, 2].map(|node| start_without_end(&mut set[node]));
     set[3].spawn();
     let has_started = set[3].serves();
+    restart_whole(&mut set, segments);
+    assert!(!has_started, "the founder serves, with returned={:?}", set[3].get("returned"));
+    // A supervisor restarts the node after this exit code.
+    set[3].end().is(5, &["an old node is starting"]);
+    set.expect(&book);
+}
+
+#[test]
+fn a_founder_is_not_elected_while_a_site_that_returned_after_the_report_is_starting() {
+    let mut set = start(&Site::new(), 1, &TWO_SITES[..4], &[]);
+    let mut book = fill(&set);
+    lose(&mut set, &[0, 1, 2], 3);
+    // The restart of the founder waits for the end of its configuration.
+    let config = set[3].site.path("node3.toml");
+    replace_by_pipe(&config);
+    order_recovery(&set[3]);
+    let pipe = fs::File::options().read(true).write(true).open(&config).unwrap();
+    bring_back_east(&mut set, &mut book);
+    (0..3).for_each(|node| set[node].kill());
+    let segments = [0, 1, 2].map(|node| start_without_end(&mut set[node]));
+    [false, true].into_iter().for_each(|is_allowed| allow_startup(&set[3], is_allowed));
+    drop(pipe);
+    eventually(|| set[3].output().contains("an old node is starting") || set[3].is_ready());
+    restart_whole(&mut set, segments);
+    assert!(set[3].output().contains("stays in its set"));
+    set.expect(&book);
+}
+
+#[test]
+fn allow_missing_gives_up_a_starting_node_until_the_founder_restarts() {
+    let (mut set, book) = lost_with_a_survivor_that_cannot_restart();
+    let segment = start_without_end(&mut set[0]);
+    assert!(set[3].run(RECOVER).ok().unwrap_err().contains("a node is starting"));
+    set[3].client().ok("POST", &format!("{RECOVER_ROUTE}&allow_missing=true"), &[], b"").unwrap();
+    set[4].end();
+    set[3].insist("PUT", &key_target("founded"), b"1");
+    set[3].kill();
+    set[3].refused().is(5, &["an old node is starting"]);
+    restart_whole(&mut set, [segment]);
+    set[0].kill();
+    set[3].serve();
+    set.expect(&book);
+}
+
+fn replace_by_pipe(file: &Path) {
+    fs::remove_file(file).unwrap();
+    Run::of(Command::new("mkfifo").arg(file)).is(0, &[]);
+}
+
+/// Restarts the first nodes with the segments that [`start_without_end`] took.
+fn restart_whole(set: &mut Cluster, segments: impl IntoIterator<Item = (PathBuf, Vec<u8>)>) {
     for (node, (segment, bytes)) in set.iter_mut().zip(segments) {
         node.kill();
         fs::remove_file(&segment).and_then(|()| fs::write(&segment, bytes)).unwrap();
         node.spawn();
     }
-    assert!(!has_started, "the founder serves, with returned={:?}", set[3].get("returned"));
-    // A supervisor restarts the node after this exit code.
-    set[3].end().is(5, &["an old node is starting"]);
-    set.expect(&book);
 }
 
 /// Starts a node with a pipe in place of a log segment, so that it keeps loading. Returns that segment and its bytes.
@@ -155,8 +213,7 @@ fn start_without_end(node: &mut Node) -> (PathBuf, Vec<u8>) {
     let files = fs::read_dir(node.data_dir.join("wal")).unwrap().map(|file| file.unwrap().path());
     let segment = files.filter(|path| path.extension().is_some_and(|of| of == "wal")).max().unwrap();
     let bytes = fs::read(&segment).unwrap();
-    fs::remove_file(&segment).unwrap();
-    Run::of(Command::new("mkfifo").arg(&segment)).is(0, &[]);
+    replace_by_pipe(&segment);
     node.spawn();
     eventually(|| node.client().ask("GET", "/readyz", &[], b"").is_ok_and(|reply| reply.status == 503));
     (segment, bytes)

@@ -38,6 +38,8 @@ const STARTUP_POLL: Duration = Duration::from_millis(200);
 const WATCH_POLL: Duration = Duration::from_secs(1);
 /// A startup waits this long for a founder that is not starting. Meanwhile it holds up the next recovery.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A founder waits this long for old nodes that are starting. The other survivors wait for it until [`UNDO_AFTER`].
+const OLD_STARTUP_MAX: Duration = Duration::from_secs(10);
 
 /// The outcome of a stored plan, as a survivor sees it.
 #[derive(Debug, PartialEq, Eq)]
@@ -97,7 +99,13 @@ pub(crate) async fn settle(
         && has_formed(node)?
     {
         waiting(CHECKING.to_owned());
-        let answers = await_old_nodes(nodes, &proposal).await?;
+        let Inquiry { answers, .. } = await_old_nodes(nodes, &proposal).await.map_err(|why| {
+            let what = "this member has founded a set whose recovery is not complete";
+            Error::new(
+                Code::Behind,
+                format!("{what}, and {why}. Wait for it or stop it, and start this node again"),
+            )
+        })?;
         check_lost(&proposal.plan, &data_set_of(node)?, &answers).map_err(|why| {
             Error::invalid(format!(
                 "this member has founded a set whose recovery is not complete, and {why}. To keep the old set, move this \
@@ -136,7 +144,12 @@ async fn decide(
 
 /// Refuses if the set of this founder works without the survivors. The decider checks every set.
 async fn check_authority(node: &Node, nodes: &dyn Nodes, proposal: &Proposal) -> Result<(), String> {
-    let (plan, inquiry) = (&proposal.plan, ask_old_nodes(nodes, proposal).await);
+    let plan = &proposal.plan;
+    let inquiry = match plan.is_decider() {
+        true => await_old_nodes(nodes, proposal).await?,
+        // The election of the decider makes old nodes restart.
+        false => ask_old_nodes(nodes, proposal).await,
+    };
     inquiry.check_refusals()?;
     let own = data_set_of(node).map_err(|error| error.to_string())?;
     let listed =
@@ -157,19 +170,16 @@ async fn ask_old_nodes(nodes: &dyn Nodes, proposal: &Proposal) -> Inquiry {
     inquiry
 }
 
-/// As [`ask_old_nodes`], but waits for those that are starting. They may have taken writes since the election of this founder.
-async fn await_old_nodes(nodes: &dyn Nodes, proposal: &Proposal) -> Result<Answers> {
+/// As [`ask_old_nodes`], but waits for those that are starting. They may have taken writes since the report.
+async fn await_old_nodes(nodes: &dyn Nodes, proposal: &Proposal) -> Result<Inquiry, String> {
     let since = Instant::now();
     loop {
-        let Inquiry { answers, starting, .. } = ask_old_nodes(nodes, proposal).await;
-        // A survivor that is starting may wait for this founder.
-        let Some((_, why)) = starting.iter().find(|(at, _)| !proposal.plan.nodes.contains(at)) else {
-            return Ok(answers);
+        let inquiry = ask_old_nodes(nodes, proposal).await;
+        let Some((_, why)) = inquiry.starting.iter().find(|(at, _)| proposal.awaits(at)) else {
+            return Ok(inquiry);
         };
-        if since.elapsed() > UNDO_AFTER {
-            let what = "this member has founded a set whose recovery is not complete, and an old node is starting, which may \
-                        have later writes. Wait for it or stop it, and start this node again";
-            return Err(Error::new(Code::Behind, format!("{what}: {why}")));
+        if since.elapsed() > OLD_STARTUP_MAX {
+            return Err(format!("an old node is starting, which may have later writes: {why}"));
         }
         sleep(WATCH_POLL).await;
     }

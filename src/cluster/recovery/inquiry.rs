@@ -90,6 +90,8 @@ pub(super) struct Inquiry {
     pub answers: Answers,
     /// The nodes that cannot describe their data yet, with their replies.
     pub starting: Vec<(Address, String)>,
+    /// Further addresses of the members that have answered, with their ids.
+    aliases: Vec<(Address, u64)>,
     refusal: Option<String>,
 }
 
@@ -104,7 +106,6 @@ impl Inquiry {
                 asking.push(ask(at));
             }
             match asking.next().await {
-                // A member may be known by two names.
                 Some((at, Ok(member))) if found.answers.iter().all(|(_, known)| known.id != member.id) => {
                     if member.is_loading {
                         found.starting.push((at.clone(), format!("{at} is loading its data")));
@@ -112,6 +113,7 @@ impl Inquiry {
                     named = member.named();
                     found.answers.push((at, member));
                 }
+                Some((at, Ok(member))) => found.aliases.push((at, member.id)),
                 Some((at, Err(Absence::Starting(why)))) => found.starting.push((at, why)),
                 Some((_, Err(Absence::Refuses(why)))) => found.refusal = Some(why),
                 Some(_) => {}
@@ -120,10 +122,52 @@ impl Inquiry {
         }
     }
 
+    /// The addresses that a founder will not wait for, besides those of these survivors: their aliases, and the nodes that are
+    /// starting now, whose writes the operator has given up.
+    pub fn not_awaited(&self, survivors: &Answers) -> Vec<Address> {
+        let aliases =
+            self.aliases.iter().filter(|(_, id)| survivors.iter().any(|(_, member)| member.id == *id));
+        aliases.map(|(at, _)| at).chain(self.starting.iter().map(|(at, _)| at)).cloned().collect()
+    }
+
     /// A node that refuses this one would never learn of a recovery.
     pub fn check_refusals(&self) -> Result<(), String> {
         let what = "a node is not lost, but refuses this one: correct the peer keys and the certificates, or stop it; if another \
                     service has its address, block that address";
         self.refusal.as_ref().map_or(Ok(()), |why| Err(format!("{what}: {why}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The port of a node is its id. Node 3 is starting.
+    struct ByPort;
+
+    impl Nodes for ByPort {
+        fn take_step<'a>(
+            &'a self,
+            _: &'a Address,
+            _: RecoveryStep,
+            _: Duration,
+        ) -> BoxFuture<'a, Result<Survivor, String>> {
+            unreachable!("an inquiry changes nothing")
+        }
+
+        fn inspect<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, Result<Survivor, Absence>> {
+            Box::pin(std::future::ready(match at.port() {
+                3 => Err(Absence::Starting(String::new())),
+                port => Ok(Survivor { id: port.into(), ..Survivor::default() }),
+            }))
+        }
+    }
+
+    #[tokio::test]
+    async fn the_alias_of_a_survivor_is_not_awaited_but_that_of_an_old_node_is() {
+        let named = [("a", 1), ("b", 2), ("alias", 1), ("alias", 2), ("c", 3)]
+            .map(|(host, port)| Address::new(host, port));
+        let inquiry = Inquiry::of(&ByPort, named.to_vec()).await;
+        assert_eq!(inquiry.not_awaited(&inquiry.answers[..1].to_vec()), [named[2].clone(), named[4].clone()]);
     }
 }

@@ -23,11 +23,7 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
     let end = tail.last.map_or(node.stats().appended, |(lsn, _)| lsn);
     let kept = founded_at.map_or(end, Lsn);
     let plan = RecoveryPlan { lsn: kept.0, ..proposal.plan.clone() };
-    node.topology().store_proposal(Proposal {
-        plan: plan.clone(),
-        known: proposal.known.clone(),
-        is_accepted: true,
-    })?;
+    node.topology().store_proposal(Proposal { plan: plan.clone(), is_accepted: true, ..proposal.clone() })?;
     // A term has one primary, so this tail is a prefix of the founder's log. One of an earlier term may not be.
     if tail.last.is_some() && end.term() == kept.term() && end <= kept {
         engine.follow(&tail.frames).map_err(Error::from_engine)?;

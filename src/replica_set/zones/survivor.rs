@@ -215,9 +215,11 @@ impl PeerHandlers {
         if !plan.is_sound() {
             return Err(Error::invalid("the plan contradicts itself"));
         }
-        let known = self.as_survivor().await?.named();
-        run_blocking(move || node.topology().store_proposal(Proposal { plan, known, is_accepted: false }))
-            .await
+        let own = self.as_survivor().await?;
+        let lost = own.members.iter().filter(|(id, _)| !plan.survivors.contains(id));
+        let lost = lost.filter_map(|(_, member)| member.http.parse().ok()).collect();
+        let proposal = Proposal { plan, known: own.named(), lost, is_accepted: false };
+        run_blocking(move || node.topology().store_proposal(proposal)).await
     }
 
     /// These members have founded the set again. If this one cannot follow them, it restarts as a detached copy.

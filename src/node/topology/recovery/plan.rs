@@ -35,7 +35,7 @@ pub(crate) struct RecoveryPlan {
     pub policy: ZonePolicy,
     /// The number of the set, and the new cluster.
     pub cluster: Option<(u16, ClusterMetadata)>,
-    /// The survivors of all sets.
+    /// The survivors of all sets under all their names, and the starting nodes that the operator has given up.
     pub nodes: Vec<Address>,
 }
 

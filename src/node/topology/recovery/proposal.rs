@@ -36,11 +36,20 @@ pub(crate) struct Proposal {
     pub plan: RecoveryPlan,
     /// All nodes that the survivor knew, so that its startup can look for the lost site.
     pub known: Vec<Address>,
+    /// The members of its old set that are not survivors.
+    #[serde(default)]
+    pub lost: Vec<Address>,
     /// The survivor has left its old set.
     pub is_accepted: bool,
 }
 
 impl Proposal {
+    /// Whether a founder must wait for this node while it starts. A survivor may itself wait for the founder. A member that the
+    /// operator has given up counts again after the election, because it may have taken writes since.
+    pub fn awaits(&self, at: &Address) -> bool {
+        !self.plan.nodes.contains(at) || self.is_accepted && self.lost.contains(at)
+    }
+
     /// # Errors
     /// `Io`, also if the file is malformed.
     fn load(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Proposal>> {
@@ -75,7 +84,12 @@ impl Proposal {
             return Proposal::change_role(&plan, vfs, dir);
         }
         // Release 0.2.0 stores a mere proposal in `RECOVERY`.
-        write_json(vfs, dir, PROPOSAL_FILE, &Proposal { plan, known: vec![], is_accepted: false })?;
+        write_json(
+            vfs,
+            dir,
+            PROPOSAL_FILE,
+            &Proposal { plan, known: vec![], lost: vec![], is_accepted: false },
+        )?;
         remove(vfs, dir, RECOVERY_FILE)
     }
 }
