@@ -12,6 +12,7 @@ use std::{
 use emberkeep_storage::{
     Role,
     compress::{MIN_GAIN_BEFORE_VERSION_4, MIN_GAIN_DEFAULT},
+    format::FORMAT_VERSION_GAIN,
 };
 use tokio::{sync::Mutex, time::Instant};
 
@@ -78,9 +79,9 @@ fn describe_upgrade(version: u16, to: u16) -> String {
 
 /// Returns a warning if this version raises the default of `--compress-min-gain`.
 pub(crate) fn upgrade_warning(version: u16) -> Option<String> {
-    (version >= FORMAT_OPERATIONS).then(|| {
+    (version >= FORMAT_VERSION_GAIN).then(|| {
         format!(
-            "from format version {FORMAT_OPERATIONS} on, a new value is compressed only if it shrinks by {MIN_GAIN_DEFAULT} %, so values such \
+            "from format version {FORMAT_VERSION_GAIN} on, a new value is compressed only if it shrinks by {MIN_GAIN_DEFAULT} %, so values such \
              as base64 take more memory: start all nodes with --compress-min-gain {MIN_GAIN_BEFORE_VERSION_4} to keep compressing them"
         )
     })

@@ -51,6 +51,7 @@ pub(crate) fn document(number: u64, len: usize) -> String {
 }
 
 /// SplitMix64.
+/// The benchmarks of the engine include this file, so it imports nothing from this crate.
 struct Random(u64);
 
 impl Random {

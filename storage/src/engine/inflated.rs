@@ -64,6 +64,15 @@ struct Queue {
     bytes: u64,
 }
 
+/// The read for which a string is admitted.
+#[derive(Clone, Copy, Debug)]
+enum Read {
+    /// It may displace any string.
+    Part,
+    /// It displaces no string that is in use, and does not let the cache grow beyond `limit`.
+    Whole { limit: u64 },
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("nothing panics under this lock")
 }
@@ -87,7 +96,7 @@ impl InflatedCache {
             _ if blob.type_tag() != 0 => Err(Error::wrong_type()),
             _ if blob.is_cold() => Err(Error::cold()),
             None => Ok(blob.clone()),
-            Some(encoding) => self.get(blob).map_or_else(|| self.admit(blob, encoding, None), Ok),
+            Some(encoding) => self.get(blob).map_or_else(|| self.admit(blob, encoding, Read::Part), Ok),
         }
     }
 
@@ -96,14 +105,20 @@ impl InflatedCache {
     }
 
     /// The string of a compressed entry. The cache does not grow beyond `limit` for it.
-    pub(super) fn whole(&self, entry: &Entry, encoding: Encoding, limit: u64) -> Result<Value> {
-        match self.get(entry.blob()) {
-            Some(raw) => Ok(Value::shared(raw)),
-            None if self.note_miss(entry, limit) => {
-                self.admit(entry.blob(), encoding, Some(limit)).map(Value::shared)
-            }
-            None => entry.value(),
+    pub(super) fn whole(
+        &self,
+        entry: &Entry,
+        encoding: Encoding,
+        limit: impl FnOnce() -> u64,
+    ) -> Result<Value> {
+        if let Some(raw) = self.get(entry.blob()) {
+            return Ok(Value::shared(raw));
         }
+        let limit = limit();
+        if !self.note_miss(entry, limit) {
+            return entry.value();
+        }
+        self.admit(entry.blob(), encoding, Read::Whole { limit }).map(Value::shared)
     }
 
     fn shard(&self, id: u64) -> MutexGuard<'_, Shard> {
@@ -141,20 +156,23 @@ impl InflatedCache {
         is_repeated
     }
 
-    /// Decompresses a string and keeps it. With the `limit` of a whole read, it displaces no string that is in use.
-    fn admit(&self, compressed: &Blob, encoding: Encoding, limit: Option<u64>) -> Result<Blob> {
+    /// Decompresses a string and keeps it, if there is room.
+    fn admit(&self, compressed: &Blob, encoding: Encoding, read: Read) -> Result<Blob> {
         let head = Put { encoding: None, ..compressed.head() };
         let raw = Blob::of_string(&head, compress::inflate(compressed.value(), encoding)?);
         // The clone has the id, because a blob with very many references is cloned to another address.
         let compressed = compressed.clone();
         let (id, mut queue) = (id_of(&compressed), lock(&self.queue));
         if self.get(&compressed).is_none() {
-            // Partial reads may have filled more than `limit`.
-            let bytes_max = limit.map_or(BYTES_MAX, |limit| limit.max(queue.bytes).min(BYTES_MAX));
+            let bytes_max = match read {
+                Read::Part => BYTES_MAX,
+                // Partial reads may have filled more than `limit`.
+                Read::Whole { limit } => limit.max(queue.bytes).min(BYTES_MAX),
+            };
             let charge = charge_of(&compressed, &raw);
             let others_max = bytes_max.saturating_sub(charge);
             if !self.evict(&mut queue, others_max, true) {
-                if limit.is_some() {
+                if matches!(read, Read::Whole { .. }) {
                     return Ok(raw);
                 }
                 self.evict(&mut queue, others_max, false);

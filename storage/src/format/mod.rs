@@ -33,7 +33,7 @@ pub(crate) const FORMAT_VERSION_RENAMES: u16 = 3;
 /// The version whose log may name the elements that move from a list by their ranks.
 pub(crate) const FORMAT_VERSION_MOVES: u16 = 4;
 /// The version from which a value must shrink more by default to be compressed.
-pub(crate) const FORMAT_VERSION_GAIN: u16 = 4;
+pub const FORMAT_VERSION_GAIN: u16 = 4;
 /// The version after [`Engine::upgrade_format`](crate::Engine::upgrade_format). [`FORMAT_VERSION_LATEST`] is newer.
 pub const FORMAT_VERSION_MAX: u16 = FORMAT_VERSION_COLLECTIONS;
 /// The newest version that this release reads: see [`Engine::upgrade_format_to`](crate::Engine::upgrade_format_to).

@@ -1,14 +1,7 @@
 //! The stripes of several keys, locked together.
 
-use super::{Index, Padded, stripe::Stripe};
-use crate::{
-    format::op::Key,
-    prefetch::{prefetch, prefetch_bytes},
-    sync::MutexGuard,
-};
-
-/// The keys whose entries are prefetched together.
-const AHEAD: usize = 32;
+use super::{Index, PREFETCH_AT_ONCE, Padded, lookahead, stripe::Stripe};
+use crate::{format::op::Key, prefetch::prefetch_bytes, sync::MutexGuard};
 
 pub(crate) struct LockedKeys<'a> {
     stripes: Vec<MutexGuard<'a, Stripe>>,
@@ -43,20 +36,12 @@ impl LockedKeys<'_> {
     /// The stripe and the hash of key number `at`. Prefetches the next keys, for a caller that takes them in order.
     #[inline]
     pub(crate) fn fetch(&mut self, at: usize) -> (&mut Stripe, u64) {
-        if at.is_multiple_of(AHEAD) {
-            self.prefetch(at, |stripe, hash| Some(stripe.table_lines(hash)));
-            self.prefetch(at, Stripe::entry_lines);
-            self.prefetch(at, Stripe::blob_lines);
+        if at.is_multiple_of(PREFETCH_AT_ONCE) {
+            lookahead::prefetch_entries(
+                self.keys[at..].iter().map(|&(hash, stripe)| (&*self.stripes[stripe], hash)),
+            );
         }
         let (hash, stripe) = self.keys[at];
         (&mut self.stripes[stripe], hash)
-    }
-
-    fn prefetch<const N: usize>(&self, from: usize, lines_of: impl Fn(&Stripe, u64) -> Option<[usize; N]>) {
-        for &(hash, stripe) in self.keys[from..].iter().take(AHEAD) {
-            if let Some(lines) = lines_of(&self.stripes[stripe], hash) {
-                lines.into_iter().for_each(|line| prefetch(std::ptr::without_provenance::<u8>(line)));
-            }
-        }
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod frozen;
 mod hash;
 mod idle;
 mod locked_keys;
+mod lookahead;
 pub(crate) mod miniature;
 pub(crate) mod observer;
 mod order;
@@ -50,7 +51,7 @@ use crate::{
     halt::Halt,
     index::{budget::Budget, residency::TierBudget, share::Share, stripe::Stripe},
     lsn::Lsn,
-    prefetch::{prefetch, prefetch_bytes},
+    prefetch::prefetch_bytes,
     settings::{Eviction, Scope, Settings},
     sync::{AtomicU64, Mutex, MutexGuard, Ordering},
     tier::Tier,
@@ -201,29 +202,14 @@ impl Index {
     }
 
     /// Prefetches the memory for operations on keys with these hashes, so that their cache misses
-    /// overlap. Each pass reads what the one before has fetched.
+    /// overlap.
     pub(crate) fn prefetch(&self, hashes: &[u64]) {
         for hashes in hashes.chunks(PREFETCH_AT_ONCE) {
             for &hash in hashes {
                 prefetch_bytes((&raw const self.stripes[self.stripe_of(hash)]).cast(), size_of::<Padded>());
             }
-            self.prefetch_pass(hashes, |stripe, hash| Some(stripe.table_lines(hash)));
-            self.prefetch_pass(hashes, Stripe::entry_lines);
-            self.prefetch_pass(hashes, Stripe::blob_lines);
+            lookahead::prefetch_entries(hashes.iter().map(|&hash| (self.lock(self.stripe_of(hash)), hash)));
         }
-    }
-
-    /// Collects all addresses first. A lock waits for the page walks of earlier prefetches, so these would not overlap.
-    fn prefetch_pass<const N: usize>(
-        &self,
-        hashes: &[u64],
-        lines_of: impl Fn(&Stripe, u64) -> Option<[usize; N]>,
-    ) {
-        let mut all = [None; PREFETCH_AT_ONCE];
-        for (lines, &hash) in all.iter_mut().zip(hashes) {
-            *lines = lines_of(&self.lock(self.stripe_of(hash)), hash);
-        }
-        all.iter().flatten().flatten().for_each(|&line| prefetch(std::ptr::without_provenance::<u8>(line)));
     }
 
     /// An empty stripe, to replace one in a flush.

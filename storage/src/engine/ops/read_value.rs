@@ -21,7 +21,7 @@ impl Engine {
     pub fn value_of(&self, entry: &Entry) -> Result<Value> {
         match entry.encoding() {
             Some(encoding) if !entry.is_cold() => {
-                self.core.inflated.whole(entry, encoding, self.inflated_limit())
+                self.core.inflated.whole(entry, encoding, || self.inflated_limit())
             }
             _ => entry.value(),
         }
