@@ -9,14 +9,18 @@
 //! Not here: what a connection reads and writes ([`Protocol::serve`]).
 
 use std::{
-    fmt, io,
+    fmt,
+    future::poll_fn,
+    io,
     net::{SocketAddr, TcpListener},
     rc::Rc,
     sync::Arc,
+    task::Poll,
     thread,
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::{
     net::TcpStream,
     runtime::{Builder, Runtime},
@@ -25,7 +29,7 @@ use tokio::{
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
         watch,
     },
-    task::{JoinSet, LocalSet, spawn_local},
+    task::{JoinSet, LocalSet, spawn_local, unconstrained},
     time::{Instant, sleep, timeout_at},
 };
 
@@ -100,6 +104,30 @@ impl Stop {
     pub async fn begun(&mut self) {
         // An error means that the port no longer exists.
         self.0.wait_for(|stops| *stops).await.ok();
+    }
+
+    /// Registers the current task once. [`begun`](Self::begun) takes a lock at each poll, which is too slow for each request.
+    pub(crate) async fn register(&self) -> StopFlag {
+        let mut stop = self.clone();
+        // With an exhausted cooperative budget, the poll would return without registering.
+        let mut begun: BoxFuture<'_, ()> = Box::pin(unconstrained(async move { stop.begun().await }));
+        let is_registered = poll_fn(|cx| Poll::Ready(begun.as_mut().poll(cx).is_pending())).await;
+        StopFlag { stop: self.clone(), registration: is_registered.then_some(begun) }
+    }
+}
+
+/// Wakes the task that has [registered](Stop::register) it when the port begins to stop.
+pub(crate) struct StopFlag {
+    stop: Stop,
+    /// `None` if the port had begun to stop before.
+    registration: Option<BoxFuture<'static, ()>>,
+}
+
+impl StopFlag {
+    /// As [`Stop::begun`], in the registered task.
+    pub(crate) fn begun(&self) -> impl Future<Output = ()> {
+        let is_set = || self.registration.is_none() || self.stop.0.has_changed().unwrap_or(true);
+        poll_fn(move |_| if is_set() { Poll::Ready(()) } else { Poll::Pending })
     }
 }
 

@@ -6,6 +6,8 @@
 //! continues to serve. So does a thread whose ready connections take longer than a sync: it requests the commit of the first
 //! ones, and serves the others meanwhile.
 //!
+//! Short replies that need no commit gather too.
+//!
 //! Not here: the group commit of the log itself (`wal::committer`).
 
 use std::{
@@ -26,6 +28,10 @@ const NO_READS_FOR: Duration = Duration::from_secs(1);
 
 /// Turns of the event loop for which a commit is put off while connections keep joining.
 const GATHER_TURNS_MAX: usize = 8;
+
+/// At most this many connections hold back replies, each of at most this length. No budget counts that memory.
+const HELD_MAX: usize = 64;
+pub(crate) const HELD_LEN_MAX: usize = 16 << 10;
 
 thread_local!(static OF_THREAD: Rc<GroupCommit> = Rc::new(GroupCommit::never_inline()));
 
@@ -49,6 +55,8 @@ pub struct GroupCommit {
     /// Connections of the thread, waiting or not.
     connections: Cell<usize>,
     waiting: RefCell<Waiting>,
+    /// The connections in [`gather_replies`](Self::gather_replies).
+    held: Cell<usize>,
     /// There were reads since the last commit.
     has_read: Cell<bool>,
     last_read: Cell<Option<Instant>>,
@@ -116,6 +124,20 @@ impl GroupCommit {
             self.join(node, barrier).await;
         }
         node.wait_for(barrier).await
+    }
+
+    /// Holds `len` bytes of replies until the other ready connections have run, unless they wait for a commit anyway. Replies that
+    /// leave together wake a client less often, and a wakeup takes much of the time of a small read.
+    pub(crate) async fn gather_replies(&self, node: &Node, barrier: AckBarrier, len: usize) {
+        let has_room = self.held.get() < HELD_MAX && (1..=HELD_LEN_MAX).contains(&len);
+        if self.connections.get() > 1 && has_room && node.is_reached(barrier) {
+            // An inline sync must not delay a held read.
+            self.has_read.update(|has_read| has_read || barrier.has_read());
+            self.held.update(|held| held + 1);
+            // Unlike `yield_now`, this does not poll the sockets.
+            until_woken(Waker::wake_by_ref).await;
+            self.held.update(|held| held - 1);
+        }
     }
 
     /// Waits until the commit loop has waited for this barrier.
@@ -376,6 +398,20 @@ mod tests {
             });
             let waiting = thread.write("b");
             assert_eq!(thread.answered(vec![waiting]), 1, "is_alone={is_alone}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_bounded_number_of_short_replies_wait_for_other_connections() {
+        for (connections, len, held) in [(100, 5, HELD_MAX), (100, HELD_LEN_MAX + 1, 0), (1, 5, 0)] {
+            let Thread { node, group_commit } = Thread::new(connections);
+            let gather = |_| Box::pin(group_commit.gather_replies(&node, AckBarrier::default(), len));
+            for _ in 0..2 {
+                let mut replies = Vec::from_iter((0..connections).map(gather));
+                replies.retain_mut(|reply| reply.now_or_never().is_none());
+                assert_eq!(replies.len(), held);
+                assert!(replies.into_iter().all(|reply| reply.now_or_never().is_some()));
+            }
         }
     }
 }

@@ -1,14 +1,17 @@
 //! A connection, as others see it: `CLIENT LIST` shows it, `CLIENT KILL` ends it.
 
 use std::{
+    future::poll_fn,
     net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 
+use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
 use super::acl::rules::Permissions;
@@ -25,7 +28,8 @@ pub struct Client {
     /// The address of this server that it connected to.
     pub local: SocketAddr,
     pub connected: Duration,
-    pub killed: Notify,
+    /// Wakes the task of the connection when it is killed.
+    waker: AtomicWaker,
     is_killed: AtomicBool,
     /// `CLIENT UNBLOCK` has changed [`About::blocking`].
     pub unblocked: Notify,
@@ -100,7 +104,7 @@ impl Client {
             peer,
             local,
             connected,
-            killed: Notify::new(),
+            waker: AtomicWaker::new(),
             is_killed: AtomicBool::new(false),
             unblocked: Notify::new(),
             expects_primary: AtomicBool::new(false),
@@ -166,7 +170,21 @@ impl Client {
     /// Makes the connection end soon.
     pub fn kill(&self) {
         self.is_killed.store(true, Ordering::Relaxed);
-        self.killed.notify_one();
+        self.waker.wake();
+    }
+
+    /// Lets a kill wake the current task from now on. That must be the task of the connection.
+    pub async fn register(&self) {
+        poll_fn(|cx| {
+            self.waker.register(cx.waker());
+            Poll::Ready(())
+        })
+        .await;
+    }
+
+    /// Waits for a kill, in the [registered](Self::register) task.
+    pub fn killed(&self) -> impl Future<Output = ()> {
+        poll_fn(|_| if self.is_killed() { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// Ends the wait of a blocked client in this way. Returns whether it was blocked.

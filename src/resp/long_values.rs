@@ -1,11 +1,10 @@
 //! Strings that are compressed before their command takes a lock, or decompressed after it has released its locks.
 
+use std::collections::HashMap;
+
 use super::{
-    fail::Done,
-    wire::{
-        reply::Reply,
-        request::{Args, is},
-    },
+    fail::{Done, Fail},
+    wire::{reply::Reply, request::Args},
 };
 use crate::node::{
     Entry, Key, Settings, Storage,
@@ -31,23 +30,55 @@ impl DueStrings {
         self.entries.iter().flatten().map(Entry::value_len).sum()
     }
 
-    /// The string, if the reply is a single long one.
-    pub fn only_long(&self) -> Option<&Entry> {
-        self.entries[0].as_ref().filter(|entry| !self.is_array && entry.value_len() >= UNCOPIED_MIN)
-    }
-
-    /// Whether decompressing them would delay other connections.
-    pub fn is_slow(&self, storage: &Storage) -> bool {
+    /// Decides how the reply is sent, given its [`bytes`](Self::bytes). Writes a short one at once, and returns a long one.
+    pub fn write_if_short(
+        mut self,
+        bytes: usize,
+        storage: &Storage,
+        reply: &mut Reply<'_>,
+    ) -> Result<Option<LongReply>, Fail> {
         let compressed = self.entries.iter().flatten().filter(|entry| storage.must_inflate(entry));
-        compressed.map(Entry::value_len).sum::<usize>() >= OFFLOADED_MIN
+        if bytes >= OFFLOADED_MIN && compressed.map(Entry::value_len).sum::<usize>() >= OFFLOADED_MIN {
+            Ok(Some(LongReply::Offloaded(self)))
+        } else if bytes >= UNCOPIED_MIN && !self.is_array {
+            Ok(self.entries[0].take().map(LongReply::Uncopied))
+        } else {
+            self.write(storage, reply).map(|()| None)
+        }
     }
 
-    /// Writes the reply. After an error the caller must remove its beginning.
-    pub fn write(&self, storage: &Storage, reply: &mut Reply<'_>) -> Done {
+    fn write(&self, storage: &Storage, reply: &mut Reply<'_>) -> Done {
         if self.is_array {
             reply.array(self.entries.len());
         }
         self.entries.iter().try_for_each(|entry| write_string(storage, entry.as_ref(), reply))
+    }
+}
+
+/// A reply that the connection writes after its batch has paused.
+#[derive(Debug)]
+pub enum LongReply {
+    /// Decompressing these strings would delay other connections.
+    Offloaded(DueStrings),
+    /// One string, which can go to the socket without a copy.
+    Uncopied(Entry),
+}
+
+impl LongReply {
+    /// The length of its strings.
+    pub fn bytes(&self) -> usize {
+        match self {
+            LongReply::Offloaded(strings) => strings.bytes(),
+            LongReply::Uncopied(entry) => entry.value_len(),
+        }
+    }
+
+    /// Copies it into a reply. After an error the caller must remove its beginning.
+    pub fn write(&self, storage: &Storage, reply: &mut Reply<'_>) -> Done {
+        match self {
+            LongReply::Offloaded(strings) => strings.write(storage, reply),
+            LongReply::Uncopied(entry) => write_string(storage, Some(entry), reply),
+        }
     }
 }
 
@@ -70,47 +101,33 @@ pub enum ValuesAt {
     Pairs,
 }
 
-const WRITERS: [(&str, ValuesAt); 7] = [
-    ("SET", ValuesAt::Argument(2)),
-    ("SETNX", ValuesAt::Argument(2)),
-    ("GETSET", ValuesAt::Argument(2)),
-    ("SETEX", ValuesAt::Argument(3)),
-    ("PSETEX", ValuesAt::Argument(3)),
-    ("MSET", ValuesAt::Pairs),
-    ("MSETNX", ValuesAt::Pairs),
-];
-
-impl ValuesAt {
-    /// `None` if the request has too little to compress.
-    pub fn of(args: Args<'_>, settings: &Settings) -> Option<ValuesAt> {
-        let (_, at) = WRITERS.iter().find(|(name, _)| is(&args[0], name))?;
-        let lens = args.iter().map(<[u8]>::len).filter(|len| *len >= settings.compress_threshold);
-        (settings.compress.is_some() && lens.sum::<usize>() >= OFFLOADED_MIN).then_some(*at)
-    }
+/// Whether compressing the arguments of a request would delay other connections.
+pub fn is_slow_to_compress(args: Args<'_>, settings: &Settings) -> bool {
+    let lens = args.iter().map(<[u8]>::len).filter(|len| *len >= settings.compress_threshold);
+    settings.compress.is_some() && lens.sum::<usize>() >= OFFLOADED_MIN
 }
 
-/// The compressed values of one request, by the addresses of their arguments. It must not outlive that request, because the
-/// next one may have the same addresses.
+/// The compressed values of one request with their raw lengths, by key. It must not outlive that request.
 #[derive(Debug, Default)]
-pub struct PreparedValues(Vec<(usize, Prepared)>);
+pub struct PreparedValues(HashMap<Vec<u8>, (usize, Prepared)>);
 
 impl PreparedValues {
     /// Leaves out short values, and invalid ones, which the command reports itself.
     pub fn new(storage: &Storage, namespace: u16, args: Args<'_>, at: ValuesAt) -> PreparedValues {
-        let prepare = |key, value| {
+        let prepare = |key: usize, value| {
             let value =
                 args.get(value).filter(|value| value.len() >= storage.settings().compress_threshold)?;
             let prepared = storage.prepare(Key { namespace, bytes: &args[key] }, &Write::new(value));
-            Some((value.as_ptr().addr(), prepared.ok()?))
+            prepared.ok().map(|prepared| (args[key].to_vec(), (value.len(), prepared)))
         };
         PreparedValues(match at {
-            ValuesAt::Argument(value) => Vec::from_iter(prepare(1, value)),
+            ValuesAt::Argument(value) => HashMap::from_iter(prepare(1, value)),
             ValuesAt::Pairs => (1..args.len()).step_by(2).filter_map(|key| prepare(key, key + 1)).collect(),
         })
     }
 
-    pub fn find(&self, argument: &[u8]) -> Option<&Prepared> {
-        let at = self.0.binary_search_by_key(&argument.as_ptr().addr(), |(address, _)| *address).ok()?;
-        Some(&self.0[at].1)
+    /// A key that `MSET` repeats may get its last value early, which changes no result.
+    pub fn find(&self, key: &[u8], value: &[u8]) -> Option<&Prepared> {
+        self.0.get(key).filter(|(len, _)| *len == value.len()).map(|(_, prepared)| prepared)
     }
 }

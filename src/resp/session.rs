@@ -14,7 +14,7 @@ use super::{
         tracking::Mode,
     },
     fail::Fail,
-    long_values::{DueStrings, PreparedValues},
+    long_values::{LongReply, PreparedValues},
     redelivery::Ticket,
     shared::Shared,
     wire::{reply::Proto, request::OwnedArgs},
@@ -54,7 +54,7 @@ pub struct Session {
     /// The values of the current command, if another thread has compressed them.
     pub prepared: Option<PreparedValues>,
     /// The reply to the last command, if it is long and the connection has yet to write it.
-    pub due: Option<DueStrings>,
+    pub due: Option<LongReply>,
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub shards: BTreeSet<Vec<u8>>,

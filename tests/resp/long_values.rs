@@ -48,6 +48,7 @@ fn commands_on_long_values_answer_in_order_and_their_writes_survive_a_kill() {
         ("GETEX b EX 2000", "@6"),
         ("PERSIST b", "1"),
         ("MSET c @1 d short c @7 e @8", "OK"),
+        ("MSET d @2 d short", "OK"),
         ("MSET c @1 d", "ERR"),
         ("MSETNX f @1 c @1", "0"),
         ("RPUSH list x", "1"),

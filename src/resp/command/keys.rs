@@ -21,11 +21,11 @@ use crate::{
     resp::{
         events::{notifications::Event, visible::Visible},
         fail::{Block, Done, Fail},
-        long_values::{DueStrings, UNCOPIED_MIN, write_string},
+        long_values::DueStrings,
         redelivery::Ticket,
         session::Session,
         shared::Shared,
-        wire::{number, reply::Reply, request::Args},
+        wire::{number, request::Args},
     },
 };
 
@@ -302,34 +302,10 @@ impl<'a, 'n> Keys<'a, 'n> {
         if cold.is_empty() { Ok(entries) } else { Err(Fail::Cold(cold)) }
     }
 
-    /// Makes a string the whole reply. Outside of `MULTI`, a long or compressed one is written after the locks are released.
-    #[inline]
-    pub fn reply_string(&mut self, entry: Option<Entry>, reply: &mut Reply<'_>) -> Done {
-        let is_deferred = |entry: &Entry| {
-            !self.is_shared()
-                && entry.data_type().is_none()
-                && (entry.value_len() >= UNCOPIED_MIN || !self.tx.is_unused())
-        };
-        if let Some(short) = entry.as_ref().and_then(Entry::plain).filter(|plain| plain.len() < UNCOPIED_MIN)
-        {
-            reply.bulk(short);
-        } else if entry.as_ref().is_some_and(is_deferred) {
-            self.reply_afterwards(DueStrings { entries: vec![entry], is_array: false });
-        } else {
-            write_string(self.shared.node.storage(), entry.as_ref(), reply)?;
-        }
-        Ok(())
-    }
-
-    /// Makes these strings the whole reply, which is written when the locks are released. The transaction must not be shared.
-    pub fn reply_afterwards(&mut self, strings: DueStrings) {
-        self.afterwards.get_or_insert_default().strings = Some(strings);
-    }
-
     /// The compressed form of an argument, if another thread has made it.
     #[inline]
-    fn prepared(&self, value: &[u8]) -> Option<&'a Prepared> {
-        self.session.prepared.as_ref()?.find(value)
+    fn prepared(&self, key: &[u8], value: &[u8]) -> Option<&'a Prepared> {
+        self.session.prepared.as_ref()?.find(key, value)
     }
 
     #[inline]
@@ -366,7 +342,8 @@ impl<'a, 'n> Keys<'a, 'n> {
     ) -> Result<bool, Fail> {
         if self.mode != Mode::Multi && !self.has_passed(deadline) {
             let write = Write { expiry: self.expiry(deadline), condition, ..Write::new(value) };
-            match self.shared.node.put_now(self.key(key), write, self.prepared(value), &mut self.barrier) {
+            match self.shared.node.put_now(self.key(key), write, self.prepared(key, value), &mut self.barrier)
+            {
                 Ok(true) => {
                     self.set_events(key, deadline);
                     return Ok(true);
@@ -460,7 +437,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     fn write(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
         let expiry = self.expiry(deadline);
-        match self.prepared(value) {
+        match self.prepared(key, value) {
             Some(prepared) => self.tx.put_prepared(prepared, expiry),
             None => self.tx.put(self.key(key), &Write { expiry, ..Write::new(value) }),
         }

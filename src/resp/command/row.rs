@@ -15,6 +15,7 @@ use crate::{
     resp::{
         acl::category::Categories,
         fail::Done,
+        long_values::ValuesAt,
         session::Session,
         shared::Shared,
         wire::{reply::Reply, request::Args},
@@ -40,6 +41,8 @@ pub struct Command {
     pub since: &'static str,
     pub summary: &'static str,
     pub run: Run,
+    /// The arguments that it stores as whole strings.
+    pub values: Option<ValuesAt>,
     /// The command reads one key and nothing else, so it needs no lock while it works.
     pub is_lookup: bool,
 
@@ -155,9 +158,9 @@ pub const fn is_lookup(flags: &[Flag], keys: KeySpec) -> bool {
     Flag::ReadOnly.is_in(flags) && matches!(keys, KeySpec::Range(1, 1, 1))
 }
 
-/// Rows: name arity keys => uses, group since \[flags\] run, summary.
+/// Rows: name arity keys => uses, group since \[flags\] run => values, summary.
 macro_rules! commands {
-    ($($name:literal $arity:literal $keys:expr $(=> $($uses:ident)*)?, $group:literal $since:literal [$($flag:ident)*] $run:expr, $summary:literal;)*) => {
+    ($($name:literal $arity:literal $keys:expr $(=> $($uses:ident)*)?, $group:literal $since:literal [$($flag:ident)*] $run:expr $(=> $values:expr)?, $summary:literal;)*) => {
         &[$($crate::resp::command::row::Command {
             name: $name,
             arity: $arity,
@@ -168,6 +171,7 @@ macro_rules! commands {
             since: $since,
             summary: $summary,
             run: $run,
+            values: [$(Some($values),)? None][0],
             is_lookup: $crate::resp::command::row::is_lookup(&[$($crate::resp::command::flag::Flag::$flag),*], $keys),
             uses: &[$($($crate::resp::command::key_spec::KeyUse::$uses),*)?],
             categories: $crate::resp::acl::category::Categories::empty(),

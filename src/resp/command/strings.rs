@@ -9,10 +9,10 @@ use super::{
     options::Words,
 };
 use crate::{
-    node::Condition,
+    node::{Condition, Entry},
     resp::{
         fail::{Done, Fail},
-        long_values::{DueStrings, write_string},
+        long_values::{DueStrings, UNCOPIED_MIN, write_string},
         wire::{
             number,
             reply::Reply,
@@ -26,14 +26,14 @@ const COLLECTED_MAX: usize = 16 << 10;
 
 pub fn get(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let entry = keys.entry_only(&args[1])?;
-    keys.reply_string(entry, reply)
+    reply_string(keys, entry, reply)
 }
 
 pub fn mget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let names = args.from(1);
     if !keys.is_shared() && names.len() <= COLLECTED_MAX {
         let entries = keys.strings_only(names)?;
-        keys.reply_afterwards(DueStrings { entries, is_array: true });
+        reply_afterwards(keys, DueStrings { entries, is_array: true });
         return Ok(());
     }
     reply.array(names.len());
@@ -41,6 +41,29 @@ pub fn mget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
         let entry = keys.entry(key).filter(|entry| entry.data_type().is_none() && !reply.is_full());
         write_string(keys.shared.node.storage(), entry.as_ref(), reply)
     })
+}
+
+/// Makes a string the whole reply. Outside of `MULTI`, a long or compressed one is written after the locks are released.
+#[inline]
+fn reply_string(keys: &mut Keys<'_, '_>, entry: Option<Entry>, reply: &mut Reply<'_>) -> Done {
+    let is_deferred = |entry: &Entry| {
+        !keys.is_shared()
+            && entry.data_type().is_none()
+            && (entry.value_len() >= UNCOPIED_MIN || !keys.tx.is_unused())
+    };
+    if let Some(short) = entry.as_ref().and_then(Entry::plain).filter(|plain| plain.len() < UNCOPIED_MIN) {
+        reply.bulk(short);
+    } else if entry.as_ref().is_some_and(is_deferred) {
+        reply_afterwards(keys, DueStrings { entries: vec![entry], is_array: false });
+    } else {
+        write_string(keys.shared.node.storage(), entry.as_ref(), reply)?;
+    }
+    Ok(())
+}
+
+/// Makes these strings the whole reply, which is written when the locks are released. The transaction must not be shared.
+fn reply_afterwards(keys: &mut Keys<'_, '_>, strings: DueStrings) {
+    keys.afterwards.get_or_insert_default().strings = Some(strings);
 }
 
 /// The condition for a write.
@@ -241,7 +264,7 @@ pub fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     {
         keys.expire(&args[1], deadline);
     }
-    keys.reply_string(Some(entry), reply)
+    reply_string(keys, Some(entry), reply)
 }
 
 pub fn mset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

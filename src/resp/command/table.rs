@@ -14,7 +14,7 @@ use super::{
     row::{Command, Run, TransactionCommand, commands},
     scan, script, sets, sort, sorted_sets, streams, strings,
 };
-use crate::resp::events::hub::Kind;
+use crate::resp::{events::hub::Kind, long_values::ValuesAt};
 
 /// All commands, sorted by name.
 pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
@@ -86,7 +86,7 @@ const COMMANDS: &[Command] = commands! {
     "getdel" 2 ONE_KEY => Take, "string" "6.2.0" [Write Fast] Run::Keys(strings::getdel), "Returns a value and deletes it.";
     "getex" -2 ONE_KEY => Change, "string" "6.2.0" [Write Fast] Run::Keys(strings::getex), "Returns a value and changes its deadline.";
     "getrange" 4 ONE_KEY => Read, "string" "2.4.0" [ReadOnly] Run::Keys(strings::getrange), "Returns a part of a value.";
-    "getset" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::getset), "Sets a value and returns the old one.";
+    "getset" 3 ONE_KEY => Change, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::getset) => ValuesAt::Argument(2), "Sets a value and returns the old one.";
     "hello" -1 NO_KEYS, "connection" "6.0.0" [NoScript Loading Stale Fast NoAuth AllowBusy] Run::Server(client::hello), "Selects the version of the protocol.";
     "import" -2 NO_KEYS, "server" "0.2.0" [Admin NoScript AnyKey] Run::Waits(import_mode::import), "Begins and ends import mode, for `emberkeep import --follow`.";
     "importbatch" -5 NO_KEYS, "server" "0.2.0" [Write Admin NoScript SkipSlowlog AdminKey AnyKey] Run::ImportBatch, "Repeats writes of another server, for that tool.";
@@ -106,9 +106,9 @@ const COMMANDS: &[Command] = commands! {
     "module" -2 NO_KEYS, "server" "4.0.0" [Admin NoScript NoData Describes] Run::Server(server::module), "Lists the modules, of which there are none.";
     "monitor" 1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale] Run::Server(pubsub::monitor), "Shows every command that the server runs.";
     "move" 3 ONE_KEY => Change, "generic" "1.0.0" [Write Fast] Run::Keys(generic::move_key), "Moves a key to another database.";
-    "mset" -3 KeySpec::Range(1, -1, 2) => Replace, "string" "1.0.1" [Write DenyOom] Run::Keys(strings::mset), "Sets several values, all or none.";
+    "mset" -3 KeySpec::Range(1, -1, 2) => Replace, "string" "1.0.1" [Write DenyOom] Run::Keys(strings::mset) => ValuesAt::Pairs, "Sets several values, all or none.";
     "msetex" -4 KeySpec::Counted { at: 1, step: 2 } => Replace, "string" "8.4.0" [Write DenyOom] Run::Keys(strings::msetex), "Sets several values with one deadline, all or none.";
-    "msetnx" -3 KeySpec::Range(1, -1, 2) => Create, "string" "1.0.1" [Write DenyOom] Run::Keys(strings::msetnx), "Sets several values if none of the keys exists.";
+    "msetnx" -3 KeySpec::Range(1, -1, 2) => Create, "string" "1.0.1" [Write DenyOom] Run::Keys(strings::msetnx) => ValuesAt::Pairs, "Sets several values if none of the keys exists.";
     "multi" 1 NO_KEYS, "transactions" "1.2.0" [NoScript Loading Stale Fast AllowBusy NoData] Run::Transaction(TransactionCommand::Multi), "Begins a transaction: the commands that follow are queued.";
     "object" -2 KeySpec::Range(2, 2, 1), "generic" "2.2.3" [ReadOnly] Run::Keys(inspect::object), "Returns how a value is stored.";
     "persist" 2 ONE_KEY => Update, "generic" "2.2.0" [Write Fast] Run::Keys(expiry::persist), "Removes the deadline of a key.";
@@ -116,7 +116,7 @@ const COMMANDS: &[Command] = commands! {
     "pexpireat" -3 ONE_KEY => Update, "generic" "2.6.0" [Write Fast] Run::Keys(expiry::pexpireat), "Sets the deadline of a key in milliseconds since 1970.";
     "pexpiretime" 2 ONE_KEY => Read, "generic" "7.0.0" [ReadOnly Fast] Run::Keys(expiry::pexpiretime), "Returns the deadline of a key in milliseconds since 1970.";
     "ping" -1 NO_KEYS, "connection" "1.0.0" [Fast NoData] Run::Server(client::ping), "Returns PONG, or its argument.";
-    "psetex" 4 ONE_KEY => Replace, "string" "2.6.0" [Write DenyOom] Run::Keys(strings::psetex), "Sets a value with a lifetime in milliseconds.";
+    "psetex" 4 ONE_KEY => Replace, "string" "2.6.0" [Write DenyOom] Run::Keys(strings::psetex) => ValuesAt::Argument(3), "Sets a value with a lifetime in milliseconds.";
     "psubscribe" -2 NO_KEYS, "pubsub" "2.0.0" [PubSub NoScript Loading Stale Subscribes] Run::Server(|c, a, r| pubsub::listen(c, Kind::Pattern, a, r)), "Subscribes to all channels that match patterns.";
     "pttl" 2 ONE_KEY => Read, "generic" "2.6.0" [ReadOnly Fast] Run::Keys(expiry::pttl), "Returns the time to live of a key in milliseconds.";
     "publish" 3 NO_KEYS, "pubsub" "2.0.0" [PubSub Loading Stale Fast MayWrite] Run::Server(pubsub::publish), "Sends a message to the subscribers of a channel.";
@@ -136,9 +136,9 @@ const COMMANDS: &[Command] = commands! {
     "scan" -2 NO_KEYS, "generic" "2.8.0" [ReadOnly] Run::Keys(scan::scan), "Lists keys, some at a time.";
     "select" 2 NO_KEYS, "connection" "1.0.0" [Loading Stale Fast] Run::Keys(generic::select), "Selects a database.";
     "sentinel" -2 NO_KEYS, "server" "2.8.4" [Admin NoScript Stale NoData Describes] Run::Server(sentinel::sentinel), "Names the primary of the replica set, as Redis Sentinel does.";
-    "set" -3 ONE_KEY => MayChange, "string" "1.0.0" [Write DenyOom] Run::Keys(strings::set), "Sets a value.";
-    "setex" 4 ONE_KEY => Replace, "string" "2.0.0" [Write DenyOom] Run::Keys(strings::setex), "Sets a value with a lifetime in seconds.";
-    "setnx" 3 ONE_KEY => Create, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::setnx), "Sets a value if the key does not exist.";
+    "set" -3 ONE_KEY => MayChange, "string" "1.0.0" [Write DenyOom] Run::Keys(strings::set) => ValuesAt::Argument(2), "Sets a value.";
+    "setex" 4 ONE_KEY => Replace, "string" "2.0.0" [Write DenyOom] Run::Keys(strings::setex) => ValuesAt::Argument(3), "Sets a value with a lifetime in seconds.";
+    "setnx" 3 ONE_KEY => Create, "string" "1.0.0" [Write DenyOom Fast] Run::Keys(strings::setnx) => ValuesAt::Argument(2), "Sets a value if the key does not exist.";
     "setrange" 4 ONE_KEY => Update, "string" "2.2.0" [Write DenyOom] Run::Keys(strings::setrange), "Replaces a part of a value.";
     "shutdown" -1 NO_KEYS, "server" "1.0.0" [Admin NoScript Loading Stale AllowBusy] Run::Waits(saving::shutdown), "Stops this node cleanly.";
     "slaveof" 3 NO_KEYS, "server" "1.0.0" [Admin NoScript Stale] Run::Waits(waiting::replica_of), "The old name of REPLICAOF.";

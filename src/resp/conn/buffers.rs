@@ -14,7 +14,7 @@ use std::{
 use bytes::BufMut;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-use crate::net::stream::Stream;
+use crate::{net::stream::Stream, node::group_commit::HELD_LEN_MAX};
 
 /// A buffer that has grown beyond this leaves the pool.
 pub const KEPT_LEN_MAX: usize = 64 << 10;
@@ -43,6 +43,16 @@ pub fn lend_for_replies(buffer: &mut Vec<u8>) {
         *buffer = LONG.take();
     }
     lend(buffer);
+}
+
+/// Moves short replies out of the long buffer, so that other connections can use it while these wait.
+pub fn release_long(replies: &mut Vec<u8>) {
+    if replies.capacity() > KEPT_LEN_MAX && replies.len() <= HELD_LEN_MAX {
+        let mut long = std::mem::take(replies);
+        lend(replies);
+        replies.extend_from_slice(&long);
+        take_back(&mut long);
+    }
 }
 
 /// Returns a buffer to the pool, and discards its bytes.
@@ -113,6 +123,15 @@ mod tests {
         take_back(&mut large);
         lend(&mut large);
         assert_eq!(large.capacity(), 0);
+    }
+
+    #[test]
+    fn a_short_reply_leaves_the_long_buffer_to_the_next_connection() {
+        let (mut one, mut next) = (Vec::with_capacity(LONG_LEN_MAX), Vec::new());
+        one.extend_from_slice(b"+OK");
+        release_long(&mut one);
+        lend_for_replies(&mut next);
+        assert_eq!((&one[..], next.capacity()), (&b"+OK"[..], LONG_LEN_MAX));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use self::{batch::Pause, receive::Event};
 use super::{
     backlog::{Backlog, Until},
     blocked::Blocked,
-    buffers::KEPT_LEN_MAX,
+    buffers::{KEPT_LEN_MAX, release_long},
     outbox::Outbox,
     run::Runner,
 };
@@ -123,7 +123,7 @@ pub async fn run(
         popped_at: None,
         shared: shared.clone(),
     };
-    let end = connection.serve(&mut stop).await;
+    let end = connection.serve(&stop).await;
     (connection.blocked, connection.backlog, connection.loaded) = (None, None, None);
     // A close proves no delivery: a proxy that drops a reply closes in order too.
     connection.session.tickets.clear();
@@ -148,12 +148,14 @@ pub async fn run(
 }
 
 impl Connection {
-    async fn serve(&mut self, stop: &mut Stop) -> Result<(), End> {
+    async fn serve(&mut self, stop: &Stop) -> Result<(), End> {
+        let stop = stop.register().await;
+        self.session.client.register().await;
         loop {
             self.session.client.set_idle(
                 self.blocked.is_none() && !self.session.monitors && self.session.subscriptions() == 0,
             );
-            let event = self.next(stop).await;
+            let event = self.next(&stop).await;
             self.session.client.set_idle(false);
             match event {
                 Event::Read(Ok(0)) => return Ok(()),
@@ -184,8 +186,7 @@ impl Connection {
                     self.flush(Until::Sent).await?;
                 }
                 Event::Delivered => self.settle(),
-                Event::Killed if self.session.client.is_killed() => return Err(End::Done),
-                Event::Killed => {}
+                Event::Killed => return Err(End::Done),
                 Event::TooLate => return Err(End::Stalled),
             }
         }
@@ -206,6 +207,9 @@ impl Connection {
             }
             match pause {
                 Pause::NeedsMore => {
+                    let Outbox { replies, barrier } = &mut self.outbox;
+                    release_long(replies);
+                    self.group_commit.gather_replies(&self.shared.node, *barrier, replies.len()).await;
                     // A client must not find the old value of its own write in its cache.
                     if self.session.tracked.is_some() {
                         self.take_pushes(None)?;
@@ -227,8 +231,8 @@ impl Connection {
                     Box::pin(self.compress(values)).await?;
                     self.resume().await?;
                 }
-                Pause::LongReply(strings) => {
-                    Box::pin(self.write_long(strings)).await?;
+                Pause::LongReply(reply) => {
+                    Box::pin(self.write_long(reply)).await?;
                     self.resume().await?;
                 }
                 // The replies so far stay, so that the pipeline still shares one sync.

@@ -27,7 +27,7 @@ use crate::{
         },
         events::visible::Visible,
         fail::{Done, Fail, quoted},
-        long_values::DueStrings,
+        long_values::LongReply,
         sentinel_port,
         session::{Replies, Session},
         shared::Shared,
@@ -198,7 +198,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
     }
     let next = finish(shared, &control.session.client, done, begin, reply);
     if matches!(next, Next::Go) {
-        let due_len = control.session.due.as_ref().map_or(0, DueStrings::bytes);
+        let due_len = control.session.due.as_ref().map_or(0, LongReply::bytes);
         time(control, command, args, reply.len().saturating_sub(begin) + due_len, is_short);
     }
     next

@@ -17,6 +17,7 @@ use crate::{
         RedisConf,
         command::{row::Run, table::TABLE},
         fail::Fail,
+        long_values::LongReply,
         session::Session,
         shared::Shared,
         wire::{
@@ -179,7 +180,7 @@ async fn a_long_compressed_reply_is_left_to_another_thread_until_it_is_hot() {
         let is_slow = [(); 3].map(|()| {
             let mut replies = direct.ask([command, "page"]).replies;
             let (storage, due) = (direct.shared.node.storage(), direct.session.due.take());
-            let is_slow = due.as_ref().is_some_and(|due| due.is_slow(storage));
+            let is_slow = matches!(due, Some(LongReply::Offloaded(_)));
             due.iter().for_each(|due| due.write(storage, &mut Reply::new(&mut replies, Proto::Two)).unwrap());
             assert_eq!(replies.len() / 100, 7000);
             is_slow

@@ -25,7 +25,7 @@ use crate::{
         },
         events::{changes::ByClient, notifications::Event},
         fail::{Done, Fail, NO_MEMORY, too_long},
-        long_values::{DueStrings, OFFLOADED_MIN},
+        long_values::DueStrings,
         session::{Executed, QUEUE_BYTES_MAX, Queue, Rerun, Session, Watched},
         wire::{
             reply::Reply,
@@ -230,10 +230,7 @@ fn reply_with(control: &mut Control<'_>, strings: DueStrings, reply: &mut Reply<
     if len > len_max {
         return Err(too_long(len_max));
     }
-    if strings.only_long().is_none() && (len < OFFLOADED_MIN || !strings.is_slow(storage)) {
-        return strings.write(storage, reply);
-    }
-    control.session.due = Some(strings);
+    control.session.due = strings.write_if_short(len, storage, reply)?;
     Ok(())
 }
 

@@ -7,10 +7,10 @@ use crate::{
     net::budget::Share,
     resp::{
         client::Blocking,
-        command::{control::Control, row::Waits},
+        command::{control::Control, row::Waits, table::find},
         conn::{buffers, prefetch, run::Next, transaction},
         fail::Fail,
-        long_values::{DueStrings, OFFLOADED_MIN, ValuesAt},
+        long_values::{LongReply, OFFLOADED_MIN, ValuesAt, is_slow_to_compress},
         wire::{
             reply::Reply,
             request::{Broken, OwnedArgs},
@@ -35,7 +35,7 @@ pub(super) enum Pause {
     /// The next request runs when its long values are compressed.
     Compress(ValuesAt),
     /// The reply to the last request needs these long values.
-    LongReply(DueStrings),
+    LongReply(LongReply),
     /// The connection ends.
     Close,
     /// The next bytes are not a request.
@@ -95,7 +95,9 @@ impl Connection {
             if len >= OFFLOADED_MIN
                 && self.session.prepared.is_none()
                 && self.session.queue.is_none()
-                && let Some(values) = ValuesAt::of(args, self.shared.node.settings())
+                && let Some(command) = self.shared.redis_conf.renames.resolve(&args[0]).and_then(find)
+                && let Some(values) = command.values
+                && is_slow_to_compress(args, self.shared.node.settings())
             {
                 break Pause::Compress(values);
             }
@@ -107,8 +109,8 @@ impl Connection {
                     (self.session.rerun, self.session.prepared) = (None, None);
                     // A stuck client delays a pipeline only once.
                     self.session.overtakes &= at < self.pending.len();
-                    if let Some(strings) = self.session.due.take() {
-                        break Pause::LongReply(strings);
+                    if let Some(reply) = self.session.due.take() {
+                        break Pause::LongReply(reply);
                     }
                     if self.session.timed_until > ends_at
                         && at < self.pending.len()

@@ -5,7 +5,7 @@ use std::{io, mem::take};
 
 use super::{Connection, End};
 use crate::resp::{
-    long_values::{DueStrings, PreparedValues, ValuesAt},
+    long_values::{LongReply, PreparedValues, ValuesAt},
     wire::{reply::Reply, request::Parser},
 };
 
@@ -32,26 +32,26 @@ impl Connection {
     }
 
     /// Writes the reply to the last command.
-    pub(super) async fn write_long(&mut self, strings: DueStrings) -> Result<(), End> {
+    pub(super) async fn write_long(&mut self, reply: LongReply) -> Result<(), End> {
         let (storage, proto, begin) =
             (self.shared.node.storage(), self.session.proto, self.outbox.replies.len());
         // A pipeline shares one sync, and invalidations leave together with the replies.
         let is_last = self.pending.is_empty() && self.backlog.is_none() && self.session.tracked.is_none();
-        let done = if strings.is_slow(storage) {
-            let mut replies = take(&mut self.outbox.replies);
-            let job = storage.run_codec(move |storage| {
-                Ok((strings.write(storage, &mut Reply::new(&mut replies, proto)), replies))
-            });
-            let done;
-            (done, self.outbox.replies) = job.await.map_err(io::Error::other)?;
-            done
-        } else if let Some(entry) = strings.only_long().filter(|_| is_last) {
-            match storage.value_of(entry) {
+        let done = match reply {
+            LongReply::Offloaded(_) => {
+                let mut replies = take(&mut self.outbox.replies);
+                let job = storage.run_codec(move |storage| {
+                    Ok((reply.write(storage, &mut Reply::new(&mut replies, proto)), replies))
+                });
+                let done;
+                (done, self.outbox.replies) = job.await.map_err(io::Error::other)?;
+                done
+            }
+            LongReply::Uncopied(entry) if is_last => match storage.value_of(&entry) {
                 Ok(value) => return self.flush_with(value).await,
                 Err(error) => Err(error.into()),
-            }
-        } else {
-            strings.write(storage, &mut Reply::new(&mut self.outbox.replies, proto))
+            },
+            LongReply::Uncopied(_) => reply.write(storage, &mut Reply::new(&mut self.outbox.replies, proto)),
         };
         if let Err(fail) = done {
             self.runner.count_error(&self.shared);

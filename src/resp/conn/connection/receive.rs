@@ -8,7 +8,7 @@ use super::Connection;
 use crate::{
     net::{
         budget::{Budget, Share},
-        port::Stop,
+        port::StopFlag,
     },
     node::READY_WAIT,
     resp::{client::Blocking, conn::buffers, events::hub::Push},
@@ -39,7 +39,7 @@ pub(super) enum Event {
 
 impl Connection {
     /// Waits for the next event. Received bytes are then in `pending`.
-    pub(super) async fn next(&mut self, stop: &mut Stop) -> Event {
+    pub(super) async fn next(&mut self, stop: &StopFlag) -> Event {
         let Connection {
             stream,
             session,
@@ -117,7 +117,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = stop.begun() => Event::Stop,
-            () = session.client.killed.notified() => Event::Killed,
+            () = session.client.killed() => Event::Killed,
             event = read => event,
             blocking = woken => Event::Woken(blocking),
             push = push => Event::Push(push),

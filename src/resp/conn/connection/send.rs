@@ -134,7 +134,7 @@ impl Connection {
         let sending = Box::pin(backlog.send(stream, until, session.pass.is_some()));
         tokio::select! {
             biased;
-            () = session.client.killed.notified() => return Err(End::Stalled),
+            () = session.client.killed() => return Err(End::Stalled),
             sent = sending => sent.map_err(|e| if e.kind() == io::ErrorKind::TimedOut { End::Stalled } else { End::Io(e) })?,
         }
         self.backlog.take_if(|backlog| backlog.is_empty());

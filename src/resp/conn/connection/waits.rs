@@ -40,7 +40,7 @@ impl Connection {
             if !node.log().has_lease() {
                 tokio::select! {
                     () = node.log().wait_for_lease() => {}
-                    () = self.session.client.killed.notified() => return Err(End::Done),
+                    () = self.session.client.killed() => return Err(End::Done),
                 }
             }
         }
@@ -73,7 +73,7 @@ impl Connection {
         let done = tokio::select! {
             biased;
             done = waits(&self.shared, &mut self.session, args.args(), &mut reply) => done,
-            () = client.killed.notified(), if may_block => return Err(End::Done),
+            () = client.killed(), if may_block => return Err(End::Done),
         };
         if let Err(fail) = done {
             self.runner.count_error(&self.shared);
@@ -114,7 +114,7 @@ impl Connection {
     async fn wait_for_unpause(&mut self) -> Result<(), End> {
         tokio::select! {
             biased;
-            () = self.session.client.killed.notified() => return Err(End::Done),
+            () = self.session.client.killed() => return Err(End::Done),
             () = until_closed(self.stream.socket()) => return Err(End::Done),
             () = self.shared.pause.changed() => {}
         }
@@ -127,7 +127,7 @@ impl Connection {
             biased;
             () = self.shared.node.topology().throttle().pass(bytes) => {}
             () = until_closed(self.stream.socket()) => return Err(End::Done),
-            () = self.session.client.killed.notified() => return Err(End::Done),
+            () = self.session.client.killed() => return Err(End::Done),
         }
         self.session.has_turn = true;
         self.check_lease().await
