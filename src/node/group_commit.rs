@@ -6,7 +6,7 @@
 //! continues to serve. So does a thread whose ready connections take longer than a sync: it requests the commit of the first
 //! ones, and serves the others meanwhile.
 //!
-//! Short replies that need no commit gather too.
+//! Short replies that need no commit also wait for the other ready connections, so that they leave together.
 //!
 //! Not here: the group commit of the log itself (`wal::committer`).
 

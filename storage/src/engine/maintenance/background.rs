@@ -182,7 +182,7 @@ fn compacted(core: &Core, frees: bool) {
 fn checkpoint(core: &Core, stopping: &Stopping) {
     // Rest of the pause after a snapshot that failed or was taken for lack of space.
     let mut rest = Duration::ZERO;
-    // The last snapshot whose result the waiting writes have learnt. Users take snapshots too.
+    // The last snapshot that `compacted` has reported. A newer one was requested by a user, and may have freed space.
     let mut reported = core.checkpointer.last();
     while stopping.sleep(CHECKPOINT_EVERY) {
         rest = rest.saturating_sub(CHECKPOINT_EVERY);

@@ -233,7 +233,7 @@ impl Core {
 
     /// As [`free_for_snapshot`](Self::free_for_snapshot), within [the cap](Self::cap_room).
     fn room_for_snapshot(&self) -> u64 {
-        // In this order, a sum that counts twice always comes with its cap.
+        // The cap is set before files are deleted, and lifted after `written` is reset. So it must be read between those two values.
         let (free, room_max) = (self.free_space(), self.checkpointer.room_max.load(SeqCst));
         free.saturating_add(self.checkpointer.written.load(Relaxed)).min(room_max)
     }
