@@ -19,6 +19,7 @@ mod go_back;
 mod health;
 mod import;
 mod key;
+mod key_rules;
 mod node;
 mod notify;
 mod peers;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tokio::signal::unix::Signal;
 
+use super::key_rules;
 use crate::{
     config::ServerSettings,
     node::{Fsync, Node, error::Result, live::Change},
@@ -39,6 +40,8 @@ async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
         change.eviction = Some(next.server.engine.eviction);
     }
     node.live().check_change(&change)?;
+    let rules = Some(key_rules::of_flags(next)).filter(|rules| *rules != key_rules::of_flags(now));
+    rules.iter().try_for_each(|rules| node.live().check_rules(rules))?;
     if let Some(tier) = &next.tier
         && node.engine().tier().is_some()
     {
@@ -47,6 +50,9 @@ async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
         if next.tier != now.tier {
             node.live().set_max_resident(tier.max_resident, "SIGHUP")?;
         }
+    }
+    if let Some(rules) = rules {
+        node.live().change_rule_flags(rules).await?;
     }
     // A replica set takes new flags when all its members have them.
     let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
@@ -82,6 +88,8 @@ fn needs_restart(started: &Config, next: &Config) -> bool {
     }
     server.access.rate_limit = before.access.rate_limit;
     server.log.level.clone_from(&before.log.level);
+    rest.never_evict.clone_from(&started.never_evict);
+    (rest.max_key_size, rest.max_value_size) = (started.max_key_size, started.max_value_size);
     rest.checkpoint_interval = started.checkpoint_interval;
     if let (Some(tier), Some(before)) = (&mut rest.tier, &started.tier)
         && tier.dir == before.dir

@@ -14,9 +14,11 @@
 mod baseline;
 mod copies;
 mod format;
+mod loading;
 mod recovery;
 mod redis_files;
 mod restored;
+mod size_limits;
 mod sockets;
 
 use std::{
@@ -34,7 +36,7 @@ use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::sockets::{Sockets, Transient};
-use super::{exit::Failed, files, notify, peers, reload, replica_set};
+use super::{exit::Failed, files, key_rules, notify, peers, reload, replica_set};
 use crate::{
     cluster,
     config::{TlsFiles, threads_on},
@@ -60,7 +62,7 @@ use crate::{
         healing::open_checked,
     },
     replication::{link, messages},
-    resp::{self, RedisConf},
+    resp::{self, EarlyClient, LoadState, RedisConf},
     settings::Config,
 };
 
@@ -84,7 +86,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         allocator::share_heap();
     }
     let read = config.clone();
-    files::fit(&mut config.server);
+    files::fit(&mut config);
     let settings = &config.server;
     let mut transient = Transient::default();
     let sockets = Sockets::open(&config, &mut transient)?;
@@ -119,8 +121,13 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     }
     let loading = Arc::<http::Loading>::default();
     config.zone.iter().for_each(|zone| loading.greeting.set_zone(zone));
-    let recovering =
-        answer_while_recovering(&sockets, (&config, &redis_conf), (&loading, &key), tls.as_ref())?;
+    let load_state = loading::expected(&config);
+    let recovering = answer_while_recovering(
+        &sockets,
+        (&config, &redis_conf),
+        (&loading, &load_state, &key),
+        tls.as_ref(),
+    )?;
     let names = peers::names(&settings.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
     let startup = copies::Startup {
         settings,
@@ -131,7 +138,8 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     };
     let (node, seat) = startup
         .open(|opening| {
-            let open = || open(&config, &listener, key.clone(), &names, &loading, opening.clone());
+            let open =
+                || open(&config, &listener, key.clone(), &names, (&loading, &load_state), opening.clone());
             open().or_else(|error| match opening {
                 // It may be a copy, which must not call its original's set.
                 Some(_) => Err(error),
@@ -176,7 +184,14 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread).boxed());
     node.set_names(names);
     config.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
-    format::begin(&node, seat.as_ref(), (config.new_format, settings.peers.join.is_some()), key.as_ref())?;
+    let is_new = format::begin(
+        &node,
+        seat.as_ref(),
+        (config.new_format, settings.peers.join.is_some()),
+        key.as_ref(),
+    )?;
+    (config.max_key_size, config.max_value_size) = size_limits::wanted(&node, &config, is_new);
+    key_rules::begin(&node, &config, seat.is_some(), &runtime)?;
     if let Some(mode) = &config.redis_server {
         redis_files::load(&node, &mode.files, (&config, &redis_conf), &runtime)?;
     }
@@ -241,6 +256,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             tokio::time::timeout(USERS_DEADLINE, node.access().store_own_users()).await.ok()
         });
     }
+    runtime.spawn(node.live().clone().store_rule_flags(key_rules::of_flags(&config)).boxed());
     runtime.spawn(node.access().clone().follow_users().boxed());
     runtime.spawn(node.access().clone().confirm_logins().boxed());
     runtime.spawn(node.access().hold_until_first_contact().boxed());
@@ -255,8 +271,15 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     // These clones would keep the ports open during the stop.
     drop((listener, resp_listener));
     let (jobs, restarts) = runtime.block_on(
-        serve(sockets, &node, (config, redis_conf), (key, others, member.as_ref()), tls, signals)
-            .boxed_local(),
+        serve(
+            (sockets, load_state.take_clients()),
+            &node,
+            (config, redis_conf),
+            (key, others, member.as_ref()),
+            tls,
+            signals,
+        )
+        .boxed_local(),
     )?;
     let saved =
         dump_file.filter(|_| !restarts).map_or(Ok(()), |file| runtime.block_on(file.save_at_stop(&node)));
@@ -296,12 +319,12 @@ fn restart(node: &Node) -> io::Error {
     }
 }
 
-/// Answers on both ports that the data is being loaded. Connections that arrive after these ports have stopped wait
+/// Answers on all ports that the data is being loaded. Connections that arrive after these ports have stopped wait
 /// in the queues of the listeners, which the server uses afterwards.
 fn answer_while_recovering(
     sockets: &Sockets,
     (config, redis_conf): (&Config, &RedisConf),
-    (loading, key): (&Arc<http::Loading>, &Option<PeerKey>),
+    (loading, load_state, key): (&Arc<http::Loading>, &Arc<LoadState>, &Option<PeerKey>),
     tls: Option<&Arc<Tls>>,
 ) -> Result<Vec<Port>> {
     let answer = || {
@@ -320,8 +343,13 @@ fn answer_while_recovering(
             ports.push(resp::serve_loading_on(
                 Listeners { delay, ..redis.try_clone()? },
                 (settings.clone(), redis_conf.renames.clone()),
+                Some(load_state.clone()),
                 tls.cloned(),
             )?);
+            if let Some(sentinel) = &sockets.sentinel {
+                let settings = (settings.clone(), Default::default());
+                ports.push(resp::serve_loading_on(sentinel.try_clone()?, settings, None, tls.cloned())?);
+            }
         }
         Ok(ports)
     };
@@ -355,7 +383,7 @@ fn stop(ports: Vec<Port>) -> Vec<Jobs> {
 /// Serves until a signal or a halted log. Running requests finish, or are cut off at the drain deadline. Returns
 /// background jobs that may still run, and whether the server must start again.
 async fn serve(
-    Sockets { http, redis, redis_line, sentinel }: Sockets,
+    (Sockets { http, redis, redis_line, sentinel }, early): (Sockets, Vec<EarlyClient>),
     node: &Arc<Node>,
     (config, redis_conf): (Config, RedisConf),
     (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
@@ -369,15 +397,18 @@ async fn serve(
     let mut stop_requests = node.stop_requests.subscribe();
 
     let redis_threads = settings.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
-    let mut ports = Vec::new();
+    let (mut ports, mut tunnels) = (Vec::new(), None);
     if let Some(listener) = redis {
-        ports.push(resp::serve_with(
-            listener,
+        let (port, acceptor) = resp::serve_with(
+            (listener, early),
             node.clone(),
             requests.clone(),
             (config.clone(), redis_conf),
             tls.clone(),
-        )?);
+            key.clone(),
+        )?;
+        ports.push(port);
+        tunnels = Some(acceptor);
     }
     if let Some(listener) = sentinel {
         ports.push(resp::serve_sentinel(
@@ -396,7 +427,7 @@ async fn serve(
             (settings.http.clone(), config.idle_timeout),
             key,
             tls,
-            others,
+            (others, tunnels),
         )?);
     }
     let mut block = startup::block_with(
@@ -471,7 +502,7 @@ fn open(
     listener: &TcpListener,
     key: Option<PeerKey>,
     names: &Names,
-    loading: &http::Loading,
+    (loading, load_state): (&http::Loading, &LoadState),
     opening: Option<Opening>,
 ) -> Result<(Node, Option<Start>)> {
     let settings = &config.server;
@@ -483,6 +514,7 @@ fn open(
             None => (peers::opening(settings, listener, &components, key, loading)?, None),
         },
     };
+    load_state.set_role(loading::role_of(&opening));
     let clock = components.clock.clone();
     let start = clock.monotonic();
     let told = std::cell::Cell::new(start);
@@ -501,6 +533,9 @@ fn open(
     let must_fit = !config.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
     let options = OpenOptions::default()
         .tier(config.tier.clone())
+        .never_evict_until_stored(
+            config.never_evict.iter().flatten().cloned().map(String::into_bytes).collect(),
+        )
         .copy_must_fit(must_fit)
         .compress_min_gain(config.compress_min_gain);
     let open = || {

@@ -76,6 +76,7 @@ pub fn start(
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
     node.access().forward_users_by(Arc::<Cluster>::downgrade(&cluster));
+    node.live().forward_rules_by(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
     runtime.spawn(watch_spares(cluster.clone()).boxed());

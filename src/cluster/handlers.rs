@@ -202,6 +202,10 @@ impl Cluster {
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
     pub(super) async fn take_over(&self, common: ClusterMetadata) -> Result<()> {
+        if !common.key_rules.is_empty() {
+            // A set that was drained, or restored from an older backup, has missed the upgrade of its cluster.
+            self.node.config().upgrade_format_to(FORMAT_OPERATIONS).await?;
+        }
         let learnt = self.node.topology().learn(common, None)?;
         self.node.wait_for(learnt).await?;
         self.news.notify_one();
@@ -284,6 +288,7 @@ impl Cluster {
                 Request::Users(next) => Ok(self.answer_users(next, None).await),
                 Request::UsersBy(next, by) => Ok(self.answer_users(next, Some(&by)).await),
                 Request::UsersRevision => self.users_revision().await,
+                Request::Rules(change, by) => Ok(self.answer_rules(change, by).await),
                 Request::Inherit => self.node.live().inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),
                 Request::SpareIn(zone) => Ok(Reply::Spare(self.give_spare(Some(&zone)).await)),

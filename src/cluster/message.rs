@@ -10,7 +10,8 @@ use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::node::{
-    Inheritance, access::Caller, cluster::ClusterMetadata, replication::Advertised, users::Users,
+    Inheritance, access::Caller, cluster::ClusterMetadata, key_rules::RulesChange, replication::Advertised,
+    users::Users,
 };
 
 /// The protocol is the same as within a replica set.
@@ -105,6 +106,8 @@ pub(super) enum Request {
     UsersRevision,
     /// Asks a set whether it could upgrade to this version. Nor can release 0.2.0 decode this.
     CanUpgradeTo(u16),
+    /// Asks the first set to change the key rules, for a client or for the flags of a node. Sent only at format version 4.
+    Rules(RulesChange, Option<Caller>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -127,6 +130,11 @@ pub(super) enum Reply {
     /// The users that are stored now, or why the change has failed.
     Users(Result<Users, String>),
     UsersRevision(u64),
+    /// The change of the key rules has failed. `code` is the name of the error.
+    Refused {
+        code: String,
+        why: String,
+    },
     /// Its zones without votes, or why they are not up to date.
     Synced(Result<BTreeSet<String>, String>),
     /// This node cannot answer. Ask these instead.

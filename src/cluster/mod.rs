@@ -15,7 +15,7 @@
 //! | `slot_export`, `outgoing`, `pace` | sends them, and slows their writers if it must |
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `survey` | whether the other sets work |
-//! | `users` | forwards changes of users |
+//! | `users`, `key_rules` | forward changes of what the first set stores for all |
 //! | `spares` | replaces a dead node with one that waits |
 //! | `zone_switch`, `recovery` | the operator's commands for zones, and for the loss of one |
 //!
@@ -28,6 +28,7 @@ mod driver;
 mod gossip;
 mod handlers;
 mod hints;
+mod key_rules;
 mod message;
 mod outgoing;
 mod pace;

@@ -17,7 +17,7 @@ use crate::node::{
 };
 
 /// How long a change waits for the other sets. A late set gets the change after its next report.
-const TELL_MAX: Duration = Duration::from_millis(1500);
+pub(super) const TELL_MAX: Duration = Duration::from_millis(1500);
 
 impl Cluster {
     pub(super) async fn answer_users(&self, next: Users, by: Option<&Caller>) -> Reply {
@@ -44,8 +44,8 @@ impl Cluster {
         }
     }
 
-    /// Asks the primary that stores the users, which may be this node. `None`: its release cannot decode the request.
-    async fn ask_about_users(&self, request: &Request) -> Result<Option<Reply>> {
+    /// Asks the primary that stores `subject` for the cluster, which may be this node. `None`: its release cannot decode the request.
+    pub(super) async fn ask_about(&self, subject: &str, request: &Request) -> Result<Option<Reply>> {
         let nodes = match self.reply(request.clone(), "localhost").await? {
             Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.topology().no_primary()),
             Reply::Ask(nodes) => nodes,
@@ -56,7 +56,7 @@ impl Cluster {
             Ok((reply, _)) => Ok(Some(reply)),
             Err(error) if error.detail().contains(MALFORMED) => Ok(None),
             Err(error) => {
-                let what = format!("the primary that stores the users was not reached ({})", error.detail());
+                let what = format!("the primary that stores {subject} was not reached ({})", error.detail());
                 Err(Error::new(Code::OutcomeUnknown, what))
             }
         }
@@ -65,7 +65,7 @@ impl Cluster {
     async fn forward_users(self: Arc<Self>, next: Users, by: Option<Caller>) -> Result<Users> {
         let checked = by.map(|by| Request::UsersBy(next.clone(), by));
         for request in checked.into_iter().chain([Request::Users(next)]) {
-            if let Some(Reply::Users(stored)) = self.ask_about_users(&request).await? {
+            if let Some(Reply::Users(stored)) = self.ask_about("the users", &request).await? {
                 return stored.map_err(Error::invalid);
             }
         }
@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     /// The links to other nodes belong to this runtime.
-    fn in_runtime<T: Send + 'static>(
+    pub(super) fn in_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> BoxFuture<'static, Result<T>> {
@@ -89,7 +89,7 @@ impl ForwardUsers for Cluster {
 
     fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>> {
         self.clone().in_runtime(async move {
-            Ok(match self.ask_about_users(&Request::UsersRevision).await? {
+            Ok(match self.ask_about("the users", &Request::UsersRevision).await? {
                 Some(Reply::UsersRevision(revision)) => Some(revision),
                 _ => None,
             })

@@ -89,13 +89,16 @@ use self::{
 };
 pub(crate) use self::{
     blocking::{run_blocking, run_for},
-    configuration::{ConfigStore, clock_lag, functions, joins, set_settings, upgrade, users},
+    configuration::{
+        ConfigStore, clock_lag, functions, joins, key_rules, set_settings, size_limits, upgrade, users,
+    },
     entries::{store, transaction},
     events::messages,
     report::{finding, operations, set_state, sizing},
     settings::{
         LiveSettings,
         inheritance::Inheritance,
+        of_cluster::ForwardRules,
         of_set::{ChangeSet, Changed},
     },
     status::{load::LoadHistory, verdict},

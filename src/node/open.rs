@@ -134,7 +134,10 @@ pub(super) fn open_storage(
         None => (settings, components),
     };
     let (clock, vfs) = (components.clock.clone(), components.vfs.clone());
-    let options = options.share_keys(document::share_of);
+    let options = options
+        .share_keys(document::share_of)
+        .never_evict(document::never_evict_of)
+        .size_limits(document::sizes_of);
     let engine = match opening {
         Opening::Primary => {
             options.primary(settings, scope, components, progress, &|config, settings, scope| {

@@ -81,6 +81,10 @@ pub(crate) fn block_with(
         }
     }
     line(&mut out, "eviction", node.storage().policy().name());
+    let never_evict = node.live().key_rules().never_evict_list();
+    if !never_evict.is_empty() {
+        line(&mut out, "never evict", &never_evict);
+    }
     line(&mut out, "compression", &compression(settings));
     if settings.fsync != Fsync::Off {
         line(&mut out, "recovery", &recovery(node.recovery()));

@@ -95,6 +95,12 @@ fn summary(status: &Status, node: &Address) -> String {
     }
     if let Some(verdict) = status.verdict.as_ref().and_then(AnyVerdict::known) {
         out += &format!("verdict: {verdict}\n");
+        let notes = verdict
+            .findings
+            .iter()
+            .skip(1)
+            .filter(|finding| finding.level == crate::node::finding::Severity::Ok);
+        out.extend(notes.map(|finding| format!("note: {finding}\n")));
         out.extend(verdict.findings.iter().filter_map(|finding| {
             let run = finding.run.as_ref()?.replace("THIS-NODE", &node.to_string());
             Some(format!("next: {} {run}\n", finding.next.as_ref()?))

@@ -19,6 +19,8 @@ mod messages;
 mod modes;
 mod nemesis;
 mod network;
+mod never_evict;
+mod primary_port;
 mod reads;
 mod redis_cluster;
 mod scripts;

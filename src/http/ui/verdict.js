@@ -9,7 +9,8 @@ const LEVELS = ['ok', 'note', 'warn', 'bad'];
  */
 export function judge({ health, lost, here }) {
   const told = health.verdict.findings.map(finding => ({ ...finding, run: finding.run?.replace('THIS-NODE', here) }));
-  const found = [...told.filter(({ level }) => level !== 'ok' || !lost.length), ...lost.map(ofLost)];
+  // A lost replica contradicts only the first finding, which says that all is well.
+  const found = [...told.filter(({ level }, index) => level !== 'ok' || index > 0 || !lost.length), ...lost.map(ofLost)];
   return found.sort((one, other) => LEVELS.indexOf(other.level) - LEVELS.indexOf(one.level));
 }
 

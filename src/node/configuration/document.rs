@@ -13,6 +13,7 @@ use super::{
     ConfigStore,
     clock_lag::ClockLag,
     joins::Joins,
+    key_rules::KeyRules,
     set_settings::{Chosen, Stored, is_nearly},
     upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS, FORMAT_ZONES},
     users::{Users, json_len},
@@ -74,6 +75,9 @@ pub(in crate::node) struct Document {
     /// Only in format version 4.
     #[serde(default, skip_serializing_if = "Joins::is_empty")]
     pub joins: Joins,
+    /// Only in format version 4.
+    #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
+    pub key_rules: KeyRules,
 }
 
 /// An import that repeats the writes of another server.
@@ -162,7 +166,7 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.joins.is_empty() || !self.users.revoked.is_empty() {
+        if !self.joins.is_empty() || !self.users.revoked.is_empty() || !self.key_rules.is_empty() {
             FORMAT_OPERATIONS
         } else if !self.zones.is_empty()
             || !self.scaling.is_empty()
@@ -264,6 +268,20 @@ pub(in crate::node) fn share_of(config: &[u8]) -> Option<Arc<dyn Share>> {
         Err(_) => Served { slots: Slots::default(), is_changing: true, is_importing: false },
     };
     Some(Arc::new(served))
+}
+
+/// The protected prefixes, for the engine. A document that cannot be read may protect any key.
+pub(in crate::node) fn never_evict_of(config: &[u8]) -> Vec<Vec<u8>> {
+    match Document::parse(config) {
+        Ok(document) => document.key_rules.never_evict.into_iter().map(String::into_bytes).collect(),
+        Err(_) => vec![Vec::new()],
+    }
+}
+
+/// The stored limits of keys and values, for the engine. Zero leaves a limit at its default.
+pub(in crate::node) fn sizes_of(config: &[u8]) -> (usize, usize) {
+    let rules = Document::parse(config).unwrap_or_default().key_rules;
+    (rules.max_key_bytes.unwrap_or(0) as usize, rules.max_value_bytes.unwrap_or(0) as usize)
 }
 
 /// How far the time of the log is behind the system clock.
@@ -395,6 +413,16 @@ mod tests {
         let stored = concat!(
             r#"{"format":4,"is_protected":false,"keys":[],"#,
             r#""users":{"revision":2,"all":{},"configured":{},"revoked":["0123456789abcdef"]}}"#,
+        );
+        let document = Document::parse(stored.as_bytes()).unwrap();
+        assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
+    }
+
+    #[test]
+    fn key_rules_keep_their_bytes_and_need_format_4() {
+        let stored = concat!(
+            r#"{"format":4,"is_protected":false,"keys":[],"#,
+            r#""key_rules":{"never_evict":["a:","b:"],"max_key_bytes":8192,"max_value_bytes":33554432}}"#,
         );
         let document = Document::parse(stored.as_bytes()).unwrap();
         assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));

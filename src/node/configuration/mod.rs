@@ -4,7 +4,9 @@ pub(crate) mod clock_lag;
 pub(super) mod document;
 pub(crate) mod functions;
 pub(crate) mod joins;
+pub(crate) mod key_rules;
 pub(crate) mod set_settings;
+pub(crate) mod size_limits;
 pub(crate) mod upgrade;
 pub(crate) mod users;
 

@@ -99,6 +99,8 @@ pub(crate) struct Memory {
     pub bytes: u64,
     pub unevictable_bytes: u64,
     pub never_evicts: bool,
+    /// The set has evicted a key since the reporting node started.
+    pub has_evicted: bool,
     /// With a tier: the bytes that can neither spill nor be evicted, and their limit.
     pub kept_resident: Option<(u64, u64)>,
     /// By how much `bytes` can grow before the set refuses producers for lack of disk space. `None`: no limit is known.

@@ -1,14 +1,19 @@
-//! The settings that can change while the node runs, on this node or in its whole replica set.
+//! The settings that can change while the node runs, on this node, in its replica set or in its cluster.
 
 pub(crate) mod inheritance;
 pub mod live;
+pub(crate) mod of_cluster;
 pub(crate) mod of_set;
 
 use std::sync::{Arc, OnceLock, Weak, atomic::AtomicBool};
 
 use tokio::sync::watch;
 
-use self::{live::SetLogLevel, of_set::ChangeSet};
+use self::{
+    live::SetLogLevel,
+    of_cluster::{ForwardRules, RuleFlags},
+    of_set::ChangeSet,
+};
 use crate::{
     node::{
         access::Access,
@@ -36,6 +41,8 @@ pub(crate) struct LiveSettings {
     applied: Mutex<Values>,
     notifications: watch::Sender<String>,
     set: OnceLock<Weak<dyn ChangeSet>>,
+    cluster: OnceLock<Weak<dyn ForwardRules>>,
+    rule_flags: Mutex<RuleFlags>,
     set_log_level: OnceLock<SetLogLevel>,
 }
 
@@ -53,6 +60,8 @@ impl LiveSettings {
             applied: Mutex::new(flags),
             notifications: Default::default(),
             set: Default::default(),
+            cluster: Default::default(),
+            rule_flags: Default::default(),
             set_log_level: Default::default(),
         })
     }

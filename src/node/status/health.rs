@@ -83,9 +83,11 @@ impl HealthMonitor {
         checks.extend(view.checks());
         checks.extend(self.topology.cluster_check());
         checks.extend(self.live.flags_check());
+        checks.extend(self.live.rules_check());
         checks.extend(self.access.users_check());
         checks.extend(self.import_mode.import_check());
         checks.extend(self.dump_check());
+        checks.extend(self.primary_port_check());
         let status = checks.iter().map(|check| check.1).max_by_key(|c| *c as u8).unwrap_or(Status::Ok);
         Health { status, checks }
     }

@@ -3,6 +3,7 @@
 pub(super) mod health;
 mod last_backup;
 pub(super) mod load;
+mod primary_port;
 mod set_state;
 mod tier;
 pub(crate) mod verdict;
@@ -42,6 +43,8 @@ pub(crate) struct HealthMonitor {
     /// The time of the last backup. `None` until it is read from its file.
     last_backup: Mutex<Option<Option<UnixMillis>>>,
     dump_failure: Mutex<Option<String>>,
+    /// `None` until `--primary-port` has had a client.
+    primary_port: Mutex<Option<primary_port::PrimaryPortState>>,
 }
 
 impl HealthMonitor {
@@ -61,6 +64,7 @@ impl HealthMonitor {
             certificate_expiry: Default::default(),
             last_backup: Default::default(),
             dump_failure: Default::default(),
+            primary_port: Default::default(),
         })
     }
 

@@ -40,6 +40,7 @@ impl HealthMonitor {
             bytes: stats.bytes,
             unevictable_bytes: self.unevictable_bytes(&stats),
             never_evicts: self.storage.eviction() == Eviction::NoEviction,
+            has_evicted: self.storage.engine.has_evicted(),
             kept_resident: None,
             disk_room: self.disk_room(),
         };
@@ -78,6 +79,10 @@ impl HealthMonitor {
                 Bad,
                 "Writes are refused: the memory is full of entries that the eviction policy keeps.",
             );
+            let full = match self.live.key_rules().never_evict.is_empty() {
+                true => full,
+                false => full.because("they include the keys that --never-evict protects"),
+            };
             state.refuse_writes(
                 full.next("Delete entries, or raise the limit. Reads and deletes still work."),
             );

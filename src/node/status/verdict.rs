@@ -59,8 +59,15 @@ impl HealthMonitor {
 
     /// The verdict, for a caller that has run the health checks.
     pub fn verdict_with(&self, health: &Health) -> Verdict {
-        let SetState { mut reads, mut writes, mut guarantee, mut survives_failures, mut findings, .. } =
-            self.set_state();
+        let SetState {
+            mut reads,
+            mut writes,
+            mut guarantee,
+            mut survives_failures,
+            mut findings,
+            memory,
+            ..
+        } = self.set_state();
         let (is_set_explained, mut weakest) = (findings.iter().any(|finding| finding.level >= Warn), None);
         let others = self.topology.other_sets();
         findings.extend(self.zone_findings());
@@ -100,8 +107,24 @@ impl HealthMonitor {
         if findings.is_empty() {
             findings.push(self.all_is_well(guarantee, others.is_empty()));
         }
+        if memory.has_evicted
+            || others.iter().any(|(_, state)| state.as_ref().is_some_and(|state| state.memory.has_evicted))
+        {
+            findings.push(self.of_eviction());
+        }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
+    }
+
+    /// A cache is meant to evict, so this finding leaves the level of the verdict as it is.
+    fn of_eviction(&self) -> Finding {
+        let next = match self.live.key_rules().never_evict.is_empty() {
+            true => {
+                "To keep sessions, locks or counters, name their prefixes in --never-evict, or use --eviction noeviction."
+            }
+            false => "Keys with a prefix of --never-evict are kept.",
+        };
+        Finding::new(Severity::Ok, "The cache has reached a limit, and has evicted keys.").next(next)
     }
 
     /// The finding for a set that has no slots yet, and cannot take them.
@@ -133,11 +156,21 @@ impl HealthMonitor {
         Finding::new(Severity::Ok, format!("Safe: every confirmed write is on the disk{place}."))
     }
 
-    /// Logs each warning of the verdict when it begins, and the end of the last one. Never returns.
+    /// Logs the first eviction, each warning of the verdict when it begins, and the end of the last one. Never returns.
     pub async fn log_verdicts(self: Arc<Self>) {
-        let (mut before, mut logged) = (Vec::new(), Vec::new());
+        let (mut before, mut logged, mut has_evicted) = (Vec::new(), Vec::new(), false);
         loop {
             tokio::time::sleep(LOG_EVERY).await;
+            if !has_evicted && self.storage.engine.has_evicted() {
+                has_evicted = true;
+                let (Finding { sentence, next, .. }, policy) =
+                    (self.of_eviction(), self.storage.policy().name());
+                tracing::warn!(
+                    policy,
+                    "{sentence} {} Later evictions are not logged.",
+                    next.unwrap_or_default()
+                );
+            }
             let Verdict { mut findings, level, .. } = self.verdict();
             if level < Warn && !logged.is_empty() {
                 tracing::info!("the warnings have ended. {}", findings[0].sentence);

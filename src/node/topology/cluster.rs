@@ -23,7 +23,8 @@ use crate::{
     node::{
         configuration::{
             document::{Document, FENCED, StoredKey, refuse_if_fenced},
-            upgrade::FORMAT_ZONES,
+            key_rules::KeyRules,
+            upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES},
             users::Users,
         },
         error::{Code, Error, Result},
@@ -115,6 +116,8 @@ pub struct ClusterMetadata {
     pub(crate) scaling: Scaling,
     #[serde(default)]
     pub(crate) users: Users,
+    #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
+    pub(crate) key_rules: KeyRules,
 }
 
 // The name in earlier releases.
@@ -122,7 +125,7 @@ pub use self::ClusterMetadata as Common;
 
 impl ClusterMetadata {
     pub(super) fn of(
-        Document { placement, keys, is_protected, zones, scaling, users, .. }: Document,
+        Document { placement, keys, is_protected, zones, scaling, users, key_rules, .. }: Document,
     ) -> Option<ClusterMetadata> {
         placement.map(|placement| ClusterMetadata {
             map: placement.map,
@@ -131,14 +134,16 @@ impl ClusterMetadata {
             zones: zones.policy,
             scaling,
             users,
+            key_rules,
         })
     }
 
-    /// Gives a document the API keys and the users of the cluster.
+    /// Gives a document the API keys, the users and the key rules of the cluster.
     pub(super) fn share_keys(&self, document: &mut Document) {
         document.keys.clone_from(&self.keys);
         document.is_protected |= self.is_protected;
         document.users.clone_from(&self.users);
+        document.key_rules.adopt(&self.key_rules);
     }
 }
 
@@ -498,12 +503,18 @@ impl Topology {
                     is_new
                 }
                 (None, Some(own)) => {
+                    // The set has no keys yet. With higher limits than the cluster, it would take some that cannot move.
+                    document.key_rules = Default::default();
                     document.placement = Some(Placement { own, map: common.map.clone(), frozen: [].into() });
                     true
                 }
                 (None, None) => false,
             };
             if is_new {
+                if !common.key_rules.is_empty() {
+                    // With the map alone, this set could take keys that it does not protect.
+                    self.config.require_format(FORMAT_OPERATIONS, "the stored settings of the cluster")?;
+                }
                 common.share_keys(document);
                 if self.config.format_version() >= FORMAT_ZONES {
                     (document.zones.policy, document.scaling) = (common.zones, common.scaling);

@@ -10,6 +10,8 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::{
+    engine::never_evict::NeverEvict,
+    engine::size_limits::SizeLimits,
     format::manifest::ConfigMeta,
     index::share::{Share, ShareOf},
     lsn::Lsn,
@@ -35,6 +37,9 @@ pub(crate) struct ConfigCell {
     arriving: AtomicU64,
     /// Reads from it which keys this data set serves.
     share_of: OnceLock<ShareOf>,
+    pub(super) sizes: SizeLimits,
+    /// Locked while the stripes get the protected prefixes, so that they end with those of the last configuration.
+    pub(super) never_evict: Mutex<NeverEvict>,
 }
 
 impl ConfigCell {
@@ -44,6 +49,8 @@ impl ConfigCell {
             current: Mutex::new(config),
             arriving: AtomicU64::new(0),
             share_of: OnceLock::new(),
+            sizes: SizeLimits::default(),
+            never_evict: Mutex::default(),
         }
     }
 
@@ -80,6 +87,7 @@ impl ConfigCell {
     }
 
     pub(super) fn put(&self, current: &mut Config, config: Config) {
+        self.sizes.update(&config.bytes);
         self.lsn.store(config.lsn.0, Ordering::Release);
         *current = config;
     }

@@ -13,6 +13,8 @@ pub(crate) struct Counters {
     pub hits: AtomicU64,
     pub misses: AtomicU64,
     pub evictions: Evictions,
+    /// Frames of evictions that came from a primary.
+    pub followed_evictions: AtomicU64,
     pub expired: AtomicU64,
     pub checkpoints: AtomicU64,
     pub compression: Tally,

@@ -17,7 +17,7 @@
 //! | `replication` | replicas, replica sets, slot moves, backups, the change stream |
 //!
 //! Lock order, outermost first: the round of the scrubber, the turn of the checkpointer, MANIFEST, eviction policy,
-//! following, the state of `StartEviction`, the hand of the tier, stripes in ascending order, the configuration, committer, sync turn, on-disk
+//! following, the protected prefixes, the state of `StartEviction`, the hand of the tier, stripes in ascending order, the configuration, committer, sync turn, on-disk
 //! state, staging.
 //! The removal listener, the statistics of the scrubber, the spare segments, the runs, the holds, the entries kept for a frozen view, the signals of watchers and the lists of
 //! waiters are leaves: nothing else is locked under them. No I/O and no waiting happens under a stripe, the on-disk
@@ -31,6 +31,7 @@ mod frozen_view;
 mod inflated;
 mod lifecycle;
 mod maintenance;
+mod never_evict;
 mod ops;
 mod options;
 mod prediction;
@@ -39,6 +40,7 @@ mod recovery;
 mod removal;
 mod replication;
 mod report;
+mod size_limits;
 mod stats;
 mod string_view;
 mod tier;

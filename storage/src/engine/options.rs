@@ -6,16 +6,19 @@ use crate::{
     engine::{
         core::{Components, Core, Engine, Role, Running},
         maintenance::threads::Threads,
+        never_evict::NeverEvict,
         recovery::{
             memory_only,
             open::{self, Purpose},
         },
         replication::copy::DataSet,
         report::Progress,
+        size_limits::{SizeLimits, SizesOf},
     },
     error::{Error, ErrorKind, Result},
     index::share::ShareOf,
     settings::{Eviction, Fsync, Scope, Settings},
+    sync::Mutex,
     tier::TierSettings,
 };
 
@@ -24,6 +27,8 @@ use crate::{
 pub struct OpenOptions {
     tier: Option<TierSettings>,
     share_of: Option<ShareOf>,
+    never_evict: NeverEvict,
+    sizes_of: Option<SizesOf>,
     copy_must_fit: bool,
     min_gain: Option<u8>,
 }
@@ -40,6 +45,29 @@ impl OpenOptions {
     #[must_use]
     pub fn share_keys(self, share_of: ShareOf) -> OpenOptions {
         OpenOptions { share_of: Some(share_of), ..self }
+    }
+
+    /// Keys with a prefix that `prefixes_of` reads from the [configuration](Engine::config) expire, but are never evicted, in any
+    /// namespace. With such prefixes, opening loads all data before it evicts any, and a change of them takes as long as
+    /// [`Engine::set_scope`].
+    #[must_use]
+    pub fn never_evict(mut self, prefixes_of: fn(&[u8]) -> Vec<Vec<u8>>) -> OpenOptions {
+        self.never_evict.prefixes_of = Some(prefixes_of);
+        self
+    }
+
+    /// Protects these prefixes from the start, until [the configuration has them](Self::never_evict).
+    #[must_use]
+    pub fn never_evict_until_stored(mut self, prefixes: Vec<Vec<u8>>) -> OpenOptions {
+        self.never_evict.unstored = prefixes;
+        self
+    }
+
+    /// Lets the configuration of the data set raise [`Settings::max_key_bytes`] and [`Settings::max_value_bytes`]. `sizes_of` reads
+    /// these two from it, and must depend on nothing else. Lower values are ignored. Longer keys need segments of at least 64 KiB.
+    #[must_use]
+    pub fn size_limits(self, sizes_of: fn(config: &[u8]) -> (usize, usize)) -> OpenOptions {
+        OpenOptions { sizes_of: Some(sizes_of), ..self }
     }
 
     /// Opening fails with `CacheFull` instead of evicting, if the directory is a copy that has never been a primary, and its data
@@ -89,16 +117,22 @@ impl OpenOptions {
             _ => {
                 let mut purpose =
                     Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false, scope };
+                let (tier, never_evict) =
+                    (self.tier.as_ref(), |config: &[u8]| self.never_evict.prefixes(config));
                 let (mut core, mut first) =
-                    open::open(settings.clone(), components.clone(), purpose, self.tier.as_ref(), progress)?;
+                    open::open(settings.clone(), components.clone(), purpose, tier, &never_evict, progress)?;
                 let mut revised = settings.clone();
                 let lag = revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
-                if (revised.max_bytes, revised.eviction, purpose.scope)
-                    != (settings.max_bytes, settings.eviction, scope)
+                // The log may protect keys that the snapshot did not.
+                let prefixes = never_evict(&core.config.get().bytes);
+                if core.report.evicted > 0 && !prefixes.is_empty()
+                    || (revised.max_bytes, revised.eviction, purpose.scope)
+                        != (settings.max_bytes, settings.eviction, scope)
                 {
                     // Evictions reach the log only when the run begins.
                     drop(core);
-                    (core, first) = open::open(revised, components, purpose, self.tier.as_ref(), progress)?;
+                    (core, first) =
+                        open::open(revised, components, purpose, tier, &|_| prefixes.clone(), progress)?;
                 }
                 self.check_fit(&core)?;
                 core.rewind_time(lag);
@@ -165,7 +199,9 @@ impl OpenOptions {
         purpose: Purpose,
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
-        let (core, _) = open::open(settings, components, purpose, self.tier.as_ref(), progress)?;
+        let never_evict = |config: &[u8]| self.never_evict.prefixes(config);
+        let (core, _) =
+            open::open(settings, components, purpose, self.tier.as_ref(), &never_evict, progress)?;
         self.check_fit(&core)?;
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);
@@ -177,6 +213,9 @@ impl OpenOptions {
 impl Engine {
     fn new(mut core: Core, options: &OpenOptions) -> Result<Engine> {
         core.min_gain = options.min_gain;
+        core.config.sizes = SizeLimits::new(options.sizes_of, &core.config.get().bytes);
+        core.config.never_evict = Mutex::new(options.never_evict.clone());
+        core.apply_never_evict();
         let core = Arc::new(core);
         let running = Arc::new(Running { core: core.clone(), threads: Threads::default() });
         core.start_scrubber(&running.threads)?;

@@ -86,6 +86,12 @@ impl Engine {
     pub fn evictions(&self, policy: Eviction, limit: Limit) -> u64 {
         self.core.counters.evictions.of(policy, limit)
     }
+
+    /// Whether an entry was evicted since the engine was opened, here or by a primary that it has followed.
+    pub fn has_evicted(&self) -> bool {
+        let counters = &self.core.counters;
+        counters.evictions.total() > 0 || counters.followed_evictions.load(Ordering::Relaxed) > 0
+    }
 }
 
 impl Engine {

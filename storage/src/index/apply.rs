@@ -245,6 +245,7 @@ impl Stripe {
             stripe.observer = ended.observer.take();
             stripe.watchers = std::mem::take(&mut ended.watchers);
             (stripe.scope, stripe.spares_collections) = (ended.scope, ended.spares_collections);
+            stripe.never_evict.clone_from(&ended.never_evict);
             stripe.mismatch = ended.mismatch;
             stripe.pins = std::mem::take(&mut ended.pins);
             stripe.flushed_at = ended.flushed_at.max(lsn);

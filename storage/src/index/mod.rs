@@ -25,6 +25,7 @@ pub(crate) mod parts;
 pub(crate) mod pins;
 #[cfg(test)]
 pub(crate) mod planted;
+pub(crate) mod prefixes;
 pub(crate) mod rebuild;
 mod rename;
 pub(crate) mod residency;
@@ -49,7 +50,7 @@ use crate::{
     evict::{AnyPolicy, PolicyFactory},
     format::op::Key,
     halt::Halt,
-    index::{budget::Budget, residency::TierBudget, share::Share, stripe::Stripe},
+    index::{budget::Budget, prefixes::Prefixes, residency::TierBudget, share::Share, stripe::Stripe},
     lsn::Lsn,
     prefetch::prefetch_bytes,
     settings::{Eviction, Scope, Settings},
@@ -269,6 +270,13 @@ impl Index {
     pub(crate) fn set_scope(&self, scope: Scope, spares_collections: bool) {
         for stripe in 0..self.stripes.len() {
             self.lock(stripe).set_scope(scope, spares_collections);
+        }
+    }
+
+    /// Changes which keys are never evicted, one stripe after the other.
+    pub(crate) fn set_never_evict(&self, prefixes: &Prefixes) {
+        for stripe in 0..self.stripes.len() {
+            self.lock(stripe).set_never_evict(prefixes);
         }
     }
 

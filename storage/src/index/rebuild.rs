@@ -26,6 +26,7 @@ use crate::{
     index::{
         apply::Change,
         blob::Blob,
+        prefixes::Prefixes,
         slab::{NIL, Slot},
         stripe::{Loaded, Lookup, Stripe},
     },
@@ -222,7 +223,22 @@ impl Stripe {
         let before = std::mem::replace(&mut self.scope, scope);
         let changes = before != scope || self.protected() > 0 || spares_collections;
         self.spares_collections = spares_collections;
-        for slot in 0..if changes { self.slab.end() as Slot } else { 0 } {
+        if changes {
+            self.requeue_all();
+        }
+    }
+
+    /// Changes the protected prefixes, as [`set_scope`](Self::set_scope) changes the scope.
+    pub(crate) fn set_never_evict(&mut self, prefixes: &Prefixes) {
+        // Loaded entries are in no queue yet, and the end of the load sets the prefixes again.
+        if self.never_evict != *prefixes && self.loaded.is_empty() {
+            self.never_evict.clone_from(prefixes);
+            self.requeue_all();
+        }
+    }
+
+    fn requeue_all(&mut self) {
+        for slot in 0..self.slab.end() as Slot {
             if self.slab[slot].is_live() {
                 self.requeue(slot);
             }

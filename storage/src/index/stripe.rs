@@ -36,6 +36,7 @@ use crate::{
         hash::{kept, spread},
         idle::IdleTimes,
         observer::Observing,
+        prefixes::Prefixes,
         residency::Residency,
         share::Share,
         slab::{self, Entry, Slab, Slot},
@@ -59,6 +60,8 @@ pub(crate) struct Stripe {
     idle: Option<IdleTimes>,
     /// Which entries are in the queues of the policy.
     pub(super) scope: Scope,
+    /// Keys that are protected whatever the scope.
+    pub(super) never_evict: Prefixes,
     /// Collections are protected whatever the scope, while a start may evict: the log may still hold edits of them.
     pub(super) spares_collections: bool,
     /// Live entries that are protected, and their charge.
@@ -155,6 +158,7 @@ impl Stripe {
             table_address: TableAddress::default(),
             policy,
             scope: Scope::default(),
+            never_evict: Prefixes::default(),
             spares_collections: false,
             protected: 0,
             protected_bytes: 0,
@@ -205,6 +209,11 @@ impl Stripe {
     /// Which entries may be evicted.
     pub(crate) fn scope(&self) -> Scope {
         self.scope
+    }
+
+    /// Whether any keys are protected by their prefix.
+    pub(crate) fn protects_prefixes(&self) -> bool {
+        !self.never_evict.is_empty()
     }
 
     /// Live entries that must not be evicted.

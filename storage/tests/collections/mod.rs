@@ -7,6 +7,7 @@ mod gate;
 mod golden;
 mod memory;
 mod moves;
+mod never_evict;
 mod renames;
 mod snapshots;
 mod tier;

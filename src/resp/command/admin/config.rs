@@ -9,7 +9,9 @@ use crate::{
         DATABASES, Fsync, LiveSettings, Node, Policy, Scope,
         access::Pass,
         glob,
+        key_rules::{RulesChange, STORED_APART, parse_prefixes},
         live::Change,
+        size_limits::{KEY_SIZE, SizeLimit, VALUE_SIZE},
         users::{DEFAULT_USER, Users, hex_hash},
     },
     resp::{
@@ -60,6 +62,7 @@ struct Pending {
     scope: Scope,
     letters: Option<String>,
     max_resident: Option<u64>,
+    rules: RulesChange,
     password: Option<Vec<u8>>,
     /// The changes that cannot be refused, and are made last.
     setters: Vec<Setter>,
@@ -78,7 +81,10 @@ async fn set(shared: &Shared, pass: &Pass, args: Args<'_>) -> Done {
     }
     let (mut pending, by) = (Pending::default(), &pass.grant().name.escape_debug().to_string());
     names.clone().try_for_each(|n| parse(shared, &args[n], &args[n + 1], &mut pending))?;
-    let Pending { change, scope, letters, max_resident, password, setters } = pending;
+    let Pending { change, scope, letters, max_resident, rules, password, setters } = pending;
+    if !rules.is_empty() && (!change.is_empty() || letters.is_some() || password.is_some()) {
+        return Err(failed(&args[2], STORED_APART));
+    }
     if let Some(max) = max_resident {
         if args.len() > 4 {
             return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
@@ -86,6 +92,7 @@ async fn set(shared: &Shared, pass: &Pass, args: Args<'_>) -> Done {
         shared.node.live().set_max_resident(max, by)?;
     }
     shared.node.live().check_change(&change)?;
+    shared.node.live().change_rules(rules, Some(pass.caller())).await?;
     if let Some(password) = password {
         require_password(shared, pass, &password).await?;
     }
@@ -136,14 +143,17 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("fsync-interval", show_span(shared.node.fsync_interval().unwrap_or_default())),
         ("io-threads", shared.settings.threads.to_string()),
         ("loglevel", log_level().to_owned()),
+        ("max-key-size", shared.node.engine().max_key_bytes().to_string()),
+        ("max-value-size", shared.node.value_len_max().to_string()),
         ("maxclients", shared.settings.connections_max.to_string()),
         ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
         // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
         ("maxmemory-policy", shared.node.storage().policy().name().to_owned()),
+        ("never-evict", shared.node.live().key_rules().never_evict_list()),
         ("notify-keyspace-events", shared.changes.notifications.letters()),
         ("port", shared.address.port().to_string()),
         ("protected-mode", if shared.node.access().protected_mode() { "yes" } else { "no" }.to_owned()),
-        ("proto-max-bulk-len", settings.max_value_bytes.to_string()),
+        ("proto-max-bulk-len", shared.node.value_len_max().to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
         ("save", save_rule(shared.node.live())),
@@ -218,6 +228,17 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], pending: &mut Pending) -> D
             let policy = Policy::parse(text).map_err(|error| wrong(error.detail()))?;
             (change.eviction, pending.scope) = (Some(policy.eviction), policy.scope);
         }
+        w if is(w, "never-evict") => {
+            pending.rules.never_evict = Some(parse_prefixes(text).map_err(|error| wrong(error.detail()))?);
+        }
+        w if is(w, "max-key-size") => {
+            pending.rules.max_key_bytes =
+                parse_size(name, text, &KEY_SIZE, shared.node.engine().max_key_bytes())?;
+        }
+        w if is(w, "max-value-size") || is(w, "proto-max-bulk-len") => {
+            let bytes = parse_size(name, text, &VALUE_SIZE, shared.node.engine().max_value_bytes())?;
+            pending.rules.max_value_bytes = pending.rules.max_value_bytes.max(bytes);
+        }
         w if is(w, "fsync-interval") => {
             change.fsync_interval = Some(parse_span(text).map_err(|error| wrong(error.detail()))?);
         }
@@ -251,6 +272,14 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], pending: &mut Pending) -> D
         _ => return check_unchanged(shared, name, text),
     }
     Ok(())
+}
+
+/// The new value of a size limit. `None` if it is the one `in_force`.
+fn parse_size(name: &[u8], text: &str, limit: &SizeLimit, in_force: usize) -> Result<Option<u64>, Fail> {
+    let bytes = parse_redis_bytes(text).or_else(|| parse_bytes(text).ok());
+    let bytes = bytes.ok_or_else(|| failed(name, "argument must be a memory value"))?;
+    limit.check_change(in_force, bytes).map_err(|error| failed(name, error.detail()))?;
+    Ok((bytes > in_force as u64).then_some(bytes))
 }
 
 /// Accepts the current value of a parameter that cannot be changed, because clients set the parameters that they need.

@@ -37,13 +37,14 @@ pub(crate) const LARGE_NEED: u64 = 64 << 10;
 
 impl Core {
     /// Log bytes of the removals that a write may cause under its own lock: of one expired entry and
-    /// of one batch of victims.
+    /// of one batch of victims. A write whose key exceeds the limit of the settings has room for only one of the two.
     pub(crate) fn removal_allowance(&self) -> u64 {
-        let one = self.settings.max_key_bytes + REMOVAL_KEYS_MAX + 2 * REMOVAL_KEY_OVERHEAD;
+        let one =
+            |key_len: usize| frame::disk_len(key_len + REMOVAL_KEYS_MAX + 2 * REMOVAL_KEY_OVERHEAD) as u64;
         // The batch takes two frames if some of it are copies of entries that another data set serves. The part for the expired
         // entry has room for the second header.
         const { assert!(REMOVAL_KEYS_MAX > 2 * frame::HEADER_LEN, "a header fits beside one key") };
-        2 * frame::disk_len(one) as u64
+        one(self.settings.max_key_bytes) + one(self.config.sizes.key_ceiling(&self.settings))
     }
 
     /// Evicts from this stripe until there is room, or one batch of victims is gone, or nothing
@@ -207,14 +208,17 @@ impl Core {
             return Err(Error::new(ErrorKind::CacheFull, what));
         }
         if budget.over_without_tombstones(need.bytes, need.items) {
+            let mut remedy = "choose a policy that evicts";
             let why = match self.eviction() {
                 _ if self.index.lock(0).is_importing() => "evicts nothing during an import",
                 Eviction::NoEviction => "its eviction policy is noeviction",
+                _ if self.index.lock(0).protects_prefixes() => {
+                    remedy = "protect fewer prefixes";
+                    "never-evict or its eviction policy keeps the entries that are left"
+                }
                 _ => "its eviction policy keeps the entries that are left, which have no deadline",
             };
-            let what = format!(
-                "the cache is full and {why}: delete entries, raise its limits, or choose a policy that evicts"
-            );
+            let what = format!("the cache is full and {why}: delete entries, raise its limits, or {remedy}");
             return Err(Error::new(ErrorKind::CacheFull, what));
         }
         self.wal.ask(self.wal.appended(), Level::Disk);

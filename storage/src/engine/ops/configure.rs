@@ -46,6 +46,21 @@ impl Engine {
         self.core.take_config(self.config());
     }
 
+    /// The longest key in bytes: that of the settings, unless the configuration has [raised](crate::OpenOptions::size_limits) it.
+    pub fn max_key_bytes(&self) -> usize {
+        self.core.config.sizes.key(&self.core.settings)
+    }
+
+    /// The longest value in bytes: that of the settings, unless the configuration has [raised](crate::OpenOptions::size_limits) it.
+    pub fn max_value_bytes(&self) -> usize {
+        self.core.max_value_bytes()
+    }
+
+    /// The most bytes that one transaction may write.
+    pub fn max_transaction_bytes(&self) -> usize {
+        self.core.max_transaction_bytes()
+    }
+
     /// Replaces the configuration of the data set. At most 256 KiB. Other nodes receive it with the frame.
     ///
     /// # Errors
@@ -74,6 +89,7 @@ impl Core {
         self.config.put(&mut current, Config { lsn, bytes: bytes.into() });
         stripes.iter_mut().for_each(|stripe| stripe.share.clone_from(&share));
         drop((current, stripes, permit));
+        self.apply_never_evict();
         Ok(self.commit((), lsn, level))
     }
 
@@ -81,5 +97,12 @@ impl Core {
     pub(crate) fn take_config(&self, config: Config) {
         self.index.set_share(self.config.share(&config.bytes).as_ref());
         self.config.put(&mut self.config.lock(), config);
+        self.apply_never_evict();
+    }
+
+    /// Protects the keys that the current configuration names. A change visits every entry, so it locks one stripe at a time.
+    pub(crate) fn apply_never_evict(&self) {
+        let mut never_evict = self.config.never_evict.lock().expect("no panic while the prefixes change");
+        self.index.set_never_evict(&never_evict.adopt(&self.config.get().bytes));
     }
 }

@@ -44,7 +44,7 @@ use crate::{
         payload::Limit,
     },
     halt::Halt,
-    index::Index,
+    index::{Index, prefixes::Prefixes},
     lock::{self, lock},
     lsn::Lsn,
     manifest::ManifestStore,
@@ -80,11 +80,14 @@ pub(crate) struct Purpose {
 
 /// Opens the directory and recovers its content in the role of a replica: writes no frame, and changes nothing
 /// after a clean stop. Also returns the first LSN for a primary: see [`Core::begin_run`].
+///
+/// `never_evict` gets the configuration of the snapshot, and returns the prefixes that are protected during the load.
 pub(crate) fn open(
     settings: Settings,
     components: Components,
     purpose: Purpose,
     tier: Option<&TierSettings>,
+    never_evict: &dyn Fn(&[u8]) -> Prefixes,
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
     let Purpose { role, of, is_archive, is_member, scope } = purpose;
@@ -115,6 +118,9 @@ pub(crate) fn open(
     let tier = tier.map(|tier| Tier::open(tier.clone(), &vfs, &clock, &halt, !manual)).transpose()?;
     let index = Index::with_tier(&settings, &hash_key(store.current()), cores, policy, halt, tier);
     index.set_scope(scope, role == Role::Primary);
+    index.set_never_evict(&never_evict(
+        store.current().snapshot.as_ref().map_or(&[][..], |meta| &meta.config.bytes[..]),
+    ));
     let recovery = Recovery {
         vfs: &*vfs,
         clock: &*clock,

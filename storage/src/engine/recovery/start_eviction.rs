@@ -10,8 +10,9 @@
 //! With small values, tombstones could fill the memory. When they exceed their share, entries are
 //! evicted by age: all that were last written before some LSN. That needs one frame and no tombstones.
 //!
-//! Only strings are evicted here, and none in the scope `Volatile`, where a later frame may remove a deadline. The rest follows
-//! when the engine runs, so a lowered limit may be exceeded during one start.
+//! Only strings are evicted here, and none in the scope `Volatile`, where a later frame may remove a deadline. With protected
+//! prefixes none are evicted either, because the frame of an eviction by age cannot spare them. The rest follows when the engine
+//! runs, so a lowered limit may be exceeded during one start.
 //!
 //! A start with the limits of the last run evicts nothing. During the load the stripes are at different
 //! positions of the log, so the index may exceed the limits by the changes in flight; see [`tolerance`].
@@ -107,6 +108,7 @@ impl<'a> StartEviction<'a> {
             duplicated: AtomicU64::new(0),
             never_evicts: role == Role::Replica
                 || index.lock(0).never_evicts()
+                || index.lock(0).protects_prefixes()
                 || index.lock(0).scope() == Scope::Volatile,
             role,
             state: Mutex::default(),
@@ -189,7 +191,7 @@ impl<'a> StartEviction<'a> {
     /// locked. Other loading threads wait meanwhile, so entries are not added faster than they are evicted.
     fn evict_excess(&self) {
         let budget = self.index.budget();
-        let tolerance = self.tolerance + self.duplicated.load(Ordering::Relaxed);
+        let tolerance = self.tolerance + self.duplicated.load(Ordering::Relaxed) + budget.oversize();
         if budget.excess() <= tolerance || self.never_evicts {
             return;
         }

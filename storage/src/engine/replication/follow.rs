@@ -15,11 +15,14 @@ use crate::{
         recovery::{recover::mismatch, replay::records},
     },
     error::{Error, ErrorKind, Result},
-    format::{FORMAT_VERSION_LATEST, frame, payload::Payload},
+    format::{
+        FORMAT_VERSION_LATEST, frame,
+        payload::{Payload, Reason},
+    },
     index::{Index, PREFETCH_AT_ONCE, pins::PinSet, rebuild::Record},
     lsn::Lsn,
     settings::Level,
-    sync::MutexGuard,
+    sync::{MutexGuard, Ordering},
     tier::pressure::Mark,
     wal::{read::Bad, reader::Position},
 };
@@ -125,6 +128,11 @@ impl Core {
             for (lsn, payload) in &taken {
                 if let Payload::Config(bytes) = payload {
                     self.take_config(Config { lsn: *lsn, bytes: (*bytes).into() });
+                } else if matches!(
+                    payload,
+                    Payload::Remove(Reason::Evicted(_), _) | Payload::EvictBefore(Lsn(1..))
+                ) {
+                    self.counters.followed_evictions.fetch_add(1, Ordering::Relaxed);
                 }
             }
             self.config.set_arriving(false);

@@ -27,11 +27,12 @@ impl Stripe {
         result
     }
 
-    /// Whether the scope lets the policy choose a live entry.
+    /// Whether the scope and the protected prefixes let the policy choose a live entry.
     #[inline]
     pub(in crate::index) fn may_evict(&self, slot: Slot) -> bool {
         let entry = &self.slab[slot];
         match (self.scope, entry.blob().type_tag() != 0) {
+            _ if self.protects_prefixes() && self.never_evict.covers(entry.blob().key().bytes) => false,
             (_, true) if self.spares_collections => false,
             (Scope::All, _) | (Scope::Standard, false) => true,
             (Scope::Volatile, _) | (Scope::Standard, true) => entry.timed,

@@ -1,0 +1,211 @@
+//! Changes the settings that belong to the whole cluster (`configuration::key_rules`), from any node.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use emberkeep_storage::{AckBarrier, Role};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use super::LiveSettings;
+use crate::{
+    node::{
+        access::Caller,
+        blocking::run_blocking,
+        configuration::{
+            document::refuse_if_fenced,
+            key_rules::{KeyRules, RulesChange},
+            upgrade::FORMAT_OPERATIONS,
+        },
+        error::{Code, Error, Result},
+        report::{Check, Status},
+    },
+    placement::FIRST,
+};
+
+/// How long, and at what interval, a node polls for its own change.
+const ARRIVAL_MAX: Duration = Duration::from_secs(5);
+const ARRIVAL_POLL: Duration = Duration::from_millis(5);
+/// The pause between two attempts to store the flags.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Reaches the primary of the first set.
+pub(crate) trait ForwardRules: Send + Sync {
+    /// Runs [`LiveSettings::store_rules`] on that node, which then tells the other sets.
+    fn forward_rules(
+        self: Arc<Self>,
+        change: RulesChange,
+        by: Option<Caller>,
+    ) -> BoxFuture<'static, Result<()>>;
+}
+
+/// What the flags of this node add to the rules.
+#[derive(Default)]
+pub(super) struct RuleFlags {
+    wanted: RulesChange,
+    /// Why they are not stored yet.
+    obstacle: Option<String>,
+}
+
+impl LiveSettings {
+    /// Connects this node with its cluster, once.
+    pub fn forward_rules_by(&self, way: Weak<dyn ForwardRules>) {
+        self.cluster.get_or_init(|| way);
+    }
+
+    /// The stored rules.
+    pub fn key_rules(&self) -> KeyRules {
+        self.config.cached_document().key_rules.clone()
+    }
+
+    /// # Errors
+    /// `InvalidArgument`; `NeedsUpgrade` if this data cannot store the change.
+    pub fn check_rules(&self, change: &RulesChange) -> Result<()> {
+        let rules = self.key_rules();
+        if rules.has(change) {
+            return Ok(());
+        }
+        rules.with(change).check()?;
+        self.config.require_format(FORMAT_OPERATIONS, &format!("the values of {}", rules.altered_by(change)))
+    }
+
+    /// Changes the rules of the cluster. Returns when the change is durable.
+    pub async fn change_rules(self: &Arc<Self>, change: RulesChange, by: Option<Caller>) -> Result<()> {
+        self.check_rules(&change)?;
+        // With older data, the change has passed the check only because it alters nothing.
+        if change.is_empty() || self.config.format_version() < FORMAT_OPERATIONS {
+            return Ok(());
+        }
+        if self.log.role() == Role::Replica && !self.log.is_member() {
+            let what = "a replica takes this setting from its primary: change it there";
+            return if self.key_rules().has(&change) {
+                Ok(())
+            } else {
+                Err(Error::new(Code::ReadOnly, what))
+            };
+        }
+        self.log.wait_for_election().await;
+        match self.cluster.get().and_then(Weak::upgrade) {
+            Some(cluster) => cluster.forward_rules(change.clone(), by).await?,
+            None => self.store_rules(change.clone(), by).await?,
+        }
+        // The change is stored in any case, and another one may have replaced it already.
+        let deadline = Instant::now() + ARRIVAL_MAX;
+        while !self.key_rules().has(&change) && Instant::now() < deadline {
+            sleep(ARRIVAL_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Stores a change on the primary of the first set.
+    pub async fn store_rules(self: &Arc<Self>, change: RulesChange, by: Option<Caller>) -> Result<()> {
+        // A deposed primary must not confirm that there is nothing to change.
+        self.log.wait_for_lease().await;
+        if self.log.role() != Role::Primary {
+            return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
+        }
+        let live = self.clone();
+        self.log.wait_for(run_blocking(move || live.write_rules(&change, by.as_ref())).await?).await
+    }
+
+    /// Blocks while the engine visits its entries.
+    fn write_rules(&self, change: &RulesChange, by: Option<&Caller>) -> Result<AckBarrier> {
+        let (changed, barrier) = self.config.change_document(|document| {
+            by.into_iter().try_for_each(|caller| self.access.check_caller(caller))?;
+            if document.key_rules.has(change) {
+                return Ok(None);
+            }
+            self.check_rules(change)?;
+            if let Some(placement) = &mut document.placement {
+                self.topology.refuse_detached("this setting belongs to its cluster")?;
+                refuse_if_fenced(document.is_fenced || self.topology.distrusts_map())?;
+                if placement.own != FIRST {
+                    return Err(Error::new(Code::Behind, "this set is joining a cluster: try again"));
+                }
+                // The other sets copy the rules together with the map.
+                placement.map.epoch += 1;
+            }
+            let next = document.key_rules.with(change);
+            let before = std::mem::replace(&mut document.key_rules, next.clone());
+            if !next.never_evict.is_subset(&before.never_evict) {
+                document.check_room()?;
+            }
+            Ok(Some(next))
+        })?;
+        if let Some(rules) = changed {
+            let (never_evict, by) =
+                (rules.never_evict_list(), by.map_or("a node's settings", |caller| &caller.name));
+            let KeyRules { max_key_bytes, max_value_bytes, .. } = rules;
+            tracing::info!(target: "audit", never_evict, max_key_bytes, max_value_bytes, by, "stored settings were changed");
+        }
+        Ok(barrier)
+    }
+
+    /// Stores what the flags of the startup add to the rules, and retries until that succeeds.
+    pub async fn store_rule_flags(self: Arc<Self>, wanted: RulesChange) {
+        *self.rule_flags.lock() =
+            RuleFlags { wanted, obstacle: Some("the primary has not answered yet".to_owned()) };
+        loop {
+            let wanted = self.rule_flags.lock().wanted.clone();
+            if self.key_rules().has(&wanted) {
+                break;
+            }
+            match self.change_rules(wanted, None).await {
+                Ok(()) => break,
+                Err(error) => self.rule_flags.lock().obstacle = Some(error.detail().to_owned()),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        self.rule_flags.lock().obstacle = None;
+    }
+
+    /// Stores what flags that were read again add to the rules.
+    pub async fn change_rule_flags(self: &Arc<Self>, wanted: RulesChange) -> Result<()> {
+        self.change_rules(wanted.clone(), None).await?;
+        let before = std::mem::replace(&mut self.rule_flags.lock().wanted, wanted.clone());
+        if !(&before.also_never_evict - &wanted.also_never_evict).is_disjoint(&self.key_rules().never_evict) {
+            tracing::warn!(
+                "a prefix that has left the settings stays protected: remove it with CONFIG SET never-evict"
+            );
+        }
+        Ok(())
+    }
+
+    /// Warns of flags that the stored rules lack.
+    pub(in crate::node) fn rules_check(&self) -> Option<Check> {
+        let (rules, flags) = (self.key_rules(), self.rule_flags.lock());
+        let names = Some(rules.altered_by(&flags.wanted)).filter(|names| !names.is_empty())?;
+        let why = match &flags.obstacle {
+            Some(why) => format!("{names} of this node is not stored with the data yet: {why}"),
+            None => format!(
+                "{names} of this node has a value that was removed from the data: change the flag, or the next startup adds it again"
+            ),
+        };
+        Some(("key_rules", Status::Warn, why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::placement::Map;
+
+    /// A set takes slots only by a map that it has stored.
+    #[test]
+    fn a_set_that_cannot_store_the_rules_refuses_the_map() {
+        let (live, map) = (LiveSettings::simulated(), Map::of_one("first".to_owned(), Vec::new()));
+        let common =
+            json!({"map": map, "keys": [], "is_protected": false, "key_rules": {"never_evict": ["a:"]}});
+        let learn =
+            || live.topology.learn(serde_json::from_value(common.clone()).unwrap(), Some(2)).map(drop);
+        assert_eq!(learn().unwrap_err().code(), Code::NeedsUpgrade);
+        assert!(live.topology.placement().is_none());
+        live.storage.engine.upgrade_format_to(FORMAT_OPERATIONS).unwrap();
+        learn().unwrap();
+        assert_eq!(live.key_rules().never_evict_list(), "a:");
+    }
+}
