@@ -9,7 +9,9 @@
 #   docker compose --profile three up   node1 to node3: a replica set, in which any node may die
 #   docker compose --profile six up     node4 to node6 too: a second set, which takes half of the keys
 #
-# A third one shows server and replica in Grafana, on http://localhost:3000, and their alerts on http://localhost:9090/alerts:
+# With one set, each of localhost:7381 to 7383 connects a plain Redis client to the current primary (docs/primary-port.md).
+#
+# A third profile shows server and replica in Grafana, on http://localhost:3000, and their alerts on http://localhost:9090/alerts:
 #
 #   docker compose --profile watch up
 #
@@ -39,7 +41,8 @@ x-environment: &environment
 x-first-set: &first-set
   <<: *environment
   EMBERKEEP_PEERS: http://node1:8080,http://node2:8080,http://node3:8080
-  # Clients of Redis use their cluster mode, also while there is one set.
+  EMBERKEEP_PRIMARY_PORT: "7379"
+  # On the Redis port, clients use their cluster mode, also while there is one set.
   EMBERKEEP_REDIS_CLUSTER: "true"
 
 x-second-set: &second-set
@@ -68,21 +71,21 @@ services:
     <<: *node
     profiles: [three, six]
     environment: { <<: *first-set, EMBERKEEP_NODE_ID: node1, EMBERKEEP_ADVERTISE_RESP: "localhost:6381" }
-    ports: ["127.0.0.1:8081:8080", "127.0.0.1:6381:6379"]
+    ports: ["127.0.0.1:8081:8080", "127.0.0.1:6381:6379", "127.0.0.1:7381:7379"]
     volumes: ["node1:/data"]
 
   node2:
     <<: *node
     profiles: [three, six]
     environment: { <<: *first-set, EMBERKEEP_NODE_ID: node2, EMBERKEEP_ADVERTISE_RESP: "localhost:6382" }
-    ports: ["127.0.0.1:8082:8080", "127.0.0.1:6382:6379"]
+    ports: ["127.0.0.1:8082:8080", "127.0.0.1:6382:6379", "127.0.0.1:7382:7379"]
     volumes: ["node2:/data"]
 
   node3:
     <<: *node
     profiles: [three, six]
     environment: { <<: *first-set, EMBERKEEP_NODE_ID: node3, EMBERKEEP_ADVERTISE_RESP: "localhost:6383" }
-    ports: ["127.0.0.1:8083:8080", "127.0.0.1:6383:6379"]
+    ports: ["127.0.0.1:8083:8080", "127.0.0.1:6383:6379", "127.0.0.1:7383:7379"]
     volumes: ["node3:/data"]
 
   node4:

@@ -9,7 +9,7 @@
 #
 # deploy/README.md covers Redis clients, updates, lost volumes and TLS.
 
-# For HTTP clients: any node takes any request. It has no Redis port, because there only the primary takes writes.
+# For clients: any node takes any HTTP request, and connects a Redis client to the primary.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,8 +20,10 @@ spec:
   selector: *labels
   ports:
     - { name: http, port: 8080, targetPort: http }
+    # Remove this port with autoscale.yaml: several sets need clients of Redis Cluster.
+    - { name: redis, port: 6379, targetPort: primary }
 ---
-# Gives each pod a DNS name that outlives its IP address, for the other nodes and for Redis clients.
+# Gives each pod a DNS name that outlives its IP address, for the other nodes and for clients of Sentinel or Redis Cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -101,6 +103,7 @@ spec:
             - --node-id=$(POD)
             - --advertise=$(SCHEME)://$(POD).$(DOMAIN):8080
             - --advertise-resp=$(POD).$(DOMAIN):6379
+            - --primary-port=7379
             - --set-size=3
           env:
             - name: POD
@@ -137,6 +140,7 @@ spec:
           ports:
             - { name: http, containerPort: 8080 }
             - { name: redis, containerPort: 6379 }
+            - { name: primary, containerPort: 7379 }
           resources:
             requests: { cpu: 500m, memory: 2Gi }
             limits: { memory: 2Gi }

@@ -24,10 +24,14 @@ Exit codes:
   0 stopped by a signal   2 wrong usage   3 a port is in use   5 a node did not start
 ";
 
+/// The default distance of a node's primary port from its Redis port.
+const PRIMARY_PORT_OFFSET: u16 = 1000;
+
 /// The flags of a node that this command chooses.
-const CHOSEN: [&str; 10] = [
+const CHOSEN: [&str; 11] = [
     "--port",
     "--resp-port",
+    "--primary-port",
     "--data-dir",
     "--node-id",
     "--bind",
@@ -52,6 +56,9 @@ pub(super) struct DevFlags {
     /// Redis port of the first node
     #[arg(long, value_name = "PORT", default_value_t = 6379, value_parser = clap::value_parser!(u16).range(1..))]
     resp_port: u16,
+    /// Port of the first node that always leads to the primary, if there is one set [default: --resp-port plus 1000, if free]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    primary_port: Option<u16>,
     /// Start and stop sets as the cluster asks, between this many, such as 1..3
     #[arg(long, value_name = "MIN..MAX", value_parser = parse_sets)]
     autoscale: Option<RangeInclusive<usize>>,
@@ -69,7 +76,7 @@ pub(super) fn run(flags: DevFlags) -> Result<ExitCode, Failed> {
 }
 
 fn options(
-    DevFlags { sets, nodes, port, resp_port, autoscale, data_dir, mut flags }: DevFlags,
+    DevFlags { sets, nodes, port, resp_port, primary_port, autoscale, data_dir, mut flags }: DevFlags,
 ) -> Result<Options, Error> {
     if nodes == 2 {
         return Err(Error::invalid("two nodes cannot tell a failure from a partition: use --nodes 1 or 3"));
@@ -95,6 +102,28 @@ fn options(
             "--port and --resp-port each need {count} ports of their own, up to 65535"
         )));
     }
+    let has_room = |first: &u16| {
+        usize::from(u16::MAX - first) + 1 >= count
+            && [port, resp_port].iter().all(|other| usize::from(first.abs_diff(*other)) >= count)
+    };
+    let primary_port = match primary_port {
+        Some(_) if count > nodes => {
+            return Err(Error::invalid(
+                "--primary-port reaches one set: several need clients of Redis Cluster",
+            ));
+        }
+        Some(first) if !has_room(&first) => {
+            return Err(Error::invalid(format!(
+                "--primary-port needs {count} ports of its own, up to 65535"
+            )));
+        }
+        Some(first) => Some(first),
+        None => resp_port.checked_add(PRIMARY_PORT_OFFSET).filter(|first| {
+            count == nodes
+                && has_room(first)
+                && (*first..=u16::MAX).take(count).all(|port| dev::check_port(port).is_ok())
+        }),
+    };
     flags.extend(autoscale.map(|range| format!("--autoscale={}..{}", range.start(), range.end()).into()));
     let settings =
         settings_of([name::PRODUCT, "serve"].map(OsString::from).into_iter().chain(flags.clone()).collect())?
@@ -106,6 +135,7 @@ fn options(
         sets_max,
         port,
         resp_port,
+        primary_port,
         data_dir,
         flags,
         has_tls: settings.tls.is_some(),

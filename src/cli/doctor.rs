@@ -36,10 +36,12 @@ pub(super) struct DoctorFlags {
 }
 
 pub(super) fn run(flags: DoctorFlags) -> Result<ExitCode, Failed> {
-    let Config { server: settings, tier, .. } = flags.server.config().map_err(Failed::usage)?;
+    let config = flags.server.config().map_err(Failed::usage)?;
+    let files = files::allowed_and_needed(&config);
+    let Config { server: settings, tier, .. } = config;
     let is_without_disks = settings.engine.fsync == Fsync::Off && !settings.peers.members.is_empty();
     let judge = if is_without_disks { doctor::judge_without_disks } else { doctor::judge };
-    let facts = doctor::facts(&settings, files::allowed_and_needed(&settings));
+    let facts = doctor::facts(&settings, files);
     let mut checks = tier.map_or_else(|| judge(&facts), |tier| doctor::judge_with_tier(&facts, &tier));
     checks.extend(doctor::data_check(&settings.engine.data_dir));
     let text = if flags.json { format!("{:#}\n", doctor::json(&checks)) } else { doctor::text(&checks) };

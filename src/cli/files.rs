@@ -7,7 +7,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::ServerSettings;
+use crate::{net::tunnel::OPENING_MAX, settings::Config};
 
 /// Files reserved for the log, snapshots, exports, replicas (six files each), and connections that are being refused.
 const KEPT: usize = 224;
@@ -17,36 +17,45 @@ const KEPT_PER_THREAD: usize = 4;
 const PORTABLE_MAX: u64 = 10_240;
 
 /// Raises the limit of this process to its maximum. If that is too low, lowers the limits of connections.
-pub(super) fn fit(settings: &mut ServerSettings) {
+pub(super) fn fit(config: &mut Config) {
     let allowed = raise();
-    let (http, resp, kept) = wanted(settings);
+    let (http, resp, kept) = wanted(config);
     let Some(shares) = shares(allowed, kept, http, resp) else { return };
+    let (each, settings) = (files_per_client(config), &mut config.server);
+    let clients = (shares.1 / each).max(1);
     settings.http.connections_max = shares.0;
     if let Some(resp) = &mut settings.resp {
-        resp.connections_max = shares.1;
+        resp.connections_max = clients;
     }
     tracing::warn!(
         "this process may have only {allowed} open files, so it accepts fewer connections: {} of HTTP instead of \
-         {http}, {} of the Redis protocol instead of {resp}; for all of them, raise the limit to {} (ulimit -n, \
+         {http}, {clients} of the Redis protocol instead of {}; for all of them, raise the limit to {} (ulimit -n, \
          LimitNOFILE)",
         shares.0,
-        shares.1,
+        resp / each,
         http + resp + kept
     );
 }
 
 /// The number of files that this process may have open, and the number that all connections of these settings need.
-pub(super) fn allowed_and_needed(settings: &ServerSettings) -> (usize, usize) {
-    let (http, resp, kept) = wanted(settings);
+pub(super) fn allowed_and_needed(config: &Config) -> (usize, usize) {
+    let (http, resp, kept) = wanted(config);
     (raise(), http + resp + kept)
 }
 
 /// Files for HTTP connections, for Redis connections, and for everything else.
-fn wanted(settings: &ServerSettings) -> (usize, usize, usize) {
+fn wanted(config: &Config) -> (usize, usize, usize) {
+    let settings = &config.server;
     let resp = settings.resp.as_ref();
     let threads = settings.http.threads + resp.map_or(0, |resp| resp.threads);
     let connections = (settings.http.connections_max, resp.map_or(0, |resp| resp.connections_max));
-    (connections.0, connections.1, KEPT + KEPT_PER_THREAD * threads)
+    let opening = config.primary_port.map_or(0, |_| OPENING_MAX);
+    (connections.0, connections.1 * files_per_client(config), KEPT + opening + KEPT_PER_THREAD * threads)
+}
+
+/// A client of `--primary-port` may also have a tunnel.
+fn files_per_client(config: &Config) -> usize {
+    1 + usize::from(config.primary_port.is_some())
 }
 
 /// Raises the limit of open files to its maximum, and returns it.

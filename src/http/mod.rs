@@ -53,7 +53,7 @@ use self::{
 use crate::{
     cluster::Cluster,
     config::HttpSettings,
-    net::{budget::Budget, listeners::Listeners, port::Port, tls::Tls},
+    net::{budget::Budget, listeners::Listeners, port::Port, tls::Tls, tunnel::Acceptor},
     node::{
         Node,
         error::{Code, Error, Result},
@@ -75,6 +75,8 @@ pub(crate) struct App {
     /// `None`: this node is not in a replica set.
     members: Option<Arc<Members>>,
     cluster: Option<Arc<Cluster>>,
+    /// `None`: this node does not serve the Redis protocol.
+    tunnels: Option<Acceptor>,
     /// Limits the streams of gRPC that need no key, to a share of all requests.
     open_streams: Arc<Semaphore>,
 }
@@ -113,7 +115,7 @@ pub fn serve(
     others: Others,
 ) -> Result<Port> {
     let idle_timeout = settings.header_deadline;
-    serve_with(listener.into(), node, requests, (settings, idle_timeout), peer_key, tls, others)
+    serve_with(listener.into(), node, requests, (settings, idle_timeout), peer_key, tls, (others, None))
 }
 
 /// Serves HTTP like [`serve`], and closes a connection that has no next request within `idle_timeout`.
@@ -124,7 +126,7 @@ pub(crate) fn serve_with(
     (settings, idle_timeout): (HttpSettings, Duration),
     peer_key: Option<PeerKey>,
     tls: Option<Arc<Tls>>,
-    Others { members, cluster }: Others,
+    (Others { members, cluster }, tunnels): (Others, Option<Acceptor>),
 ) -> Result<Port> {
     let failed = |e| Error::new(Code::Io, format!("cannot serve HTTP: {e}"));
     let budgets = (requests.clone(), Budget::new(settings.inflated_bytes_max));
@@ -143,6 +145,7 @@ pub(crate) fn serve_with(
         node,
         members,
         cluster,
+        tunnels,
     });
     Http { edge: app.edge.clone(), routers: Box::new(move || routers(&app)), settings, idle_timeout, tls }
         .serve(listener)

@@ -86,7 +86,7 @@ routes! {
     GET "/v1/history", Report Here Reader Problem Request history::history, [] [] [200 Report], "Statistics for each of the last 900 seconds, oldest first: requests, errors, latencies, hits, evictions, memory." "curl localhost:8080/v1/history";
     GET "/v1/slow", Report Here Admin Problem Request history::slow, [] [] [200 Report], "Requests of both ports that took longer than 10 ms, the newest first." "curl localhost:8080/v1/slow";
     GET "/v1/config", Report Here Reader Problem Request config::get, [] [] [200 Report], "The settings." "curl localhost:8080/v1/config";
-    PATCH "/v1/config", Operate Here Admin Problem Request config::patch, [] [Config] [200 Report], "Changes settings until the next restart, all or none: `eviction`, `max_memory`, `fsync_interval`, `rate_limit`, `log_level`. A replica set keeps the first two for all its nodes." "curl -X PATCH -d '{\"eviction\":\"lru\"}' localhost:8080/v1/config";
+    PATCH "/v1/config", Operate Here Admin Problem Request config::patch, [] [Config] [200 Report], "Changes settings until the next restart, all or none: `eviction`, `max_memory`, `fsync_interval`, `rate_limit`, `log_level`. A replica set keeps the first two for all its nodes. `never_evict` replaces the protected prefixes of the cluster permanently, and needs a request of its own." "curl -X PATCH -d '{\"eviction\":\"lru\"}' localhost:8080/v1/config";
     GET "/v1/durability", Report Here Reader Problem Request durability::durability, [] [] [200 Report], "What is on the disk, and what a crash now would lose." "curl localhost:8080/v1/durability";
     POST "/v1/snapshots", Operate Here Admin Problem Export snapshots::create, [wait] [] [201 Report], "Takes a snapshot, and replies when it is verified." "curl -X POST localhost:8080/v1/snapshots";
     GET "/v1/replication", Report Here Reader Problem Request replication::get, [] [] [200 Report], "The role of this node, its primary, its replicas, and their lag." "curl localhost:8080/v1/replication";
@@ -115,6 +115,7 @@ routes! {
     POST "/cluster/recover", Operate Here Admin Problem Export zone_routes::recover, [zone accept_data_loss allow_missing] [] [200 Report], "After the loss of the voting site: reports the last write of each set in `?zone=`, which must be that of this node. With `&accept_data_loss=true` the members there restart, and continue without the others." "";
     GET "/v1/cluster/link", Peer Here Admin Problem Request links::cluster_link, [] [] [], "A connection for requests between replica sets." "";
     GET "/v1/messages", Peer Here Admin Problem Request links::messages, [] [] [], "The messages of publish and subscribe, for the other nodes." "";
+    GET "/v1/tunnel", Peer Here Admin Problem Request links::tunnel, [] [] [], "A connection for one Redis client of the primary port of another node." "";
     GET "/v1/set/hello", Peer Here Admin Problem Request links::hello, [] [] [], "Describes this node to nodes that want to form a replica set with it." "";
     GET "/v1/set/link", Peer Here Admin Problem Request links::set_link, [] [] [], "A connection for requests between the members of a replica set." "";
 }

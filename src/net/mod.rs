@@ -8,6 +8,7 @@
 //! | `peers` | which requests come from other nodes |
 //! | `stream` | the bytes of a connection |
 //! | `tls` | encryption |
+//! | `tunnel` | connections between nodes that carry a Redis client |
 
 pub mod budget;
 pub(crate) mod discard;
@@ -16,3 +17,4 @@ pub mod peers;
 pub mod port;
 pub mod stream;
 pub mod tls;
+pub(crate) mod tunnel;

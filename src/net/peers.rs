@@ -110,7 +110,12 @@ impl Peers {
     /// False if it was used before.
     fn use_up(&self, nonce: &str) -> bool {
         let mut used = self.used.lock();
-        used.retain(|_, at| at.elapsed() <= NONCE_LIVES);
+        // Each tunnel uses a nonce, so there can be too many to scan them each time.
+        if used.len() == used.capacity() {
+            used.retain(|_, at| at.elapsed() <= NONCE_LIVES);
+            let len = used.len();
+            used.reserve(len);
+        }
         used.insert(nonce.to_owned(), Instant::now()).is_none()
     }
 }

@@ -9,18 +9,18 @@
 //! Not here: what a connection reads and writes ([`Protocol::serve`]).
 
 use std::{
-    fmt,
-    future::poll_fn,
-    io,
+    fmt, io,
     net::{SocketAddr, TcpListener},
     rc::Rc,
-    sync::Arc,
-    task::Poll,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     thread,
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::future::LocalBoxFuture;
 use tokio::{
     net::TcpStream,
     runtime::{Builder, Runtime},
@@ -29,7 +29,7 @@ use tokio::{
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
         watch,
     },
-    task::{JoinSet, LocalSet, spawn_local, unconstrained},
+    task::{JoinSet, LocalSet, spawn_local},
     time::{Instant, sleep, timeout_at},
 };
 
@@ -78,6 +78,10 @@ pub trait Protocol: Send + Sync + 'static {
         std::future::pending()
     }
 
+    /// Runs in each thread when the port begins to stop. [`Stop::begun`] takes a lock at each poll, so a protocol may prefer to
+    /// wake its connections from here.
+    fn begin_stop(_thread: &Self::Thread) {}
+
     /// Runs the thread. An implementation can react to a panic here.
     fn run_thread(&self, run: impl FnOnce()) {
         run();
@@ -106,28 +110,8 @@ impl Stop {
         self.0.wait_for(|stops| *stops).await.ok();
     }
 
-    /// Registers the current task once. [`begun`](Self::begun) takes a lock at each poll, which is too slow for each request.
-    pub(crate) async fn register(&self) -> StopFlag {
-        let mut stop = self.clone();
-        // With an exhausted cooperative budget, the poll would return without registering.
-        let mut begun: BoxFuture<'_, ()> = Box::pin(unconstrained(async move { stop.begun().await }));
-        let is_registered = poll_fn(|cx| Poll::Ready(begun.as_mut().poll(cx).is_pending())).await;
-        StopFlag { stop: self.clone(), registration: is_registered.then_some(begun) }
-    }
-}
-
-/// Wakes the task that has [registered](Stop::register) it when the port begins to stop.
-pub(crate) struct StopFlag {
-    stop: Stop,
-    /// `None` if the port had begun to stop before.
-    registration: Option<BoxFuture<'static, ()>>,
-}
-
-impl StopFlag {
-    /// As [`Stop::begun`], in the registered task.
-    pub(crate) fn begun(&self) -> impl Future<Output = ()> {
-        let is_set = || self.registration.is_none() || self.stop.0.has_changed().unwrap_or(true);
-        poll_fn(move |_| if is_set() { Poll::Ready(()) } else { Poll::Pending })
+    pub(crate) fn has_begun(&self) -> bool {
+        *self.0.borrow() || self.0.has_changed().is_err()
     }
 }
 
@@ -141,9 +125,32 @@ pub struct Port {
 }
 
 /// A connection on its way to its thread.
-struct Dealt {
-    accepted: Accepted,
-    permit: OwnedSemaphorePermit,
+enum Dealt<P: Protocol> {
+    Accepted(Accepted, OwnedSemaphorePermit),
+    Spawned(Serve<P::Thread>),
+}
+
+type Serve<T> = Box<dyn FnOnce(Rc<T>, Stop) -> LocalBoxFuture<'static, ()> + Send>;
+
+/// Distributes connections to the threads of a port, round-robin.
+pub(crate) struct Spawner<P: Protocol> {
+    threads: Vec<UnboundedSender<Dealt<P>>>,
+    next: AtomicUsize,
+}
+
+impl<P: Protocol> Spawner<P> {
+    /// Serves a connection that another port has accepted. A stop waits for it too. The protocol must limit the number of these.
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        serve: impl FnOnce(Rc<P::Thread>, Stop) -> F + Send + 'static,
+    ) {
+        self.send(Dealt::Spawned(Box::new(|thread, stop| Box::pin(serve(thread, stop)))));
+    }
+
+    fn send(&self, dealt: Dealt<P>) {
+        // Sending fails only if that thread has ended.
+        drop(self.threads[self.next.fetch_add(1, Ordering::Relaxed) % self.threads.len()].send(dealt));
+    }
 }
 
 impl Port {
@@ -167,12 +174,23 @@ impl Port {
         protocol: &Arc<P>,
         limits: Limits,
     ) -> io::Result<Port> {
+        Ok(Port::serve_spawning(name, listener, protocol, limits)?.0)
+    }
+
+    /// As [`serve_on`](Self::serve_on), and also takes connections from other ports.
+    pub(crate) fn serve_spawning<P: Protocol>(
+        name: &str,
+        listener: Listeners,
+        protocol: &Arc<P>,
+        limits: Limits,
+    ) -> io::Result<(Port, Arc<Spawner<P>>)> {
         let (stop, stopping) = watch::channel(false);
         let drain_deadline = limits.drain_deadline;
         let mut port = Port { address: listener.local_addr()?, stop, threads: Vec::new(), drain_deadline };
-        let (dealers, dealt): (Vec<_>, Vec<_>) = (0..limits.threads).map(|_| unbounded_channel()).unzip();
+        let (threads, dealt): (Vec<_>, Vec<_>) = (0..limits.threads).map(|_| unbounded_channel()).unzip();
         let all_drained = Arc::new(Barrier::new(limits.threads));
-        let mut accept = Some((listener, dealers));
+        let spawner = Arc::new(Spawner { threads, next: AtomicUsize::new(0) });
+        let mut accept = Some((listener, spawner.clone()));
         for (n, dealt) in dealt.into_iter().enumerate() {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let (accept, stop) = (accept.take(), Stop(stopping.clone()));
@@ -186,7 +204,7 @@ impl Port {
             port.threads
                 .push(thread::Builder::new().name(format!("{name}-{n}")).stack_size(STACK_LEN).spawn(run)?);
         }
-        Ok(port)
+        Ok((port, spawner))
     }
 
     /// The address that it listens on.
@@ -251,9 +269,9 @@ impl fmt::Debug for Jobs {
 }
 
 /// One of the threads.
-struct Thread<P> {
+struct Thread<P: Protocol> {
     protocol: Arc<P>,
-    dealt: UnboundedReceiver<Dealt>,
+    dealt: UnboundedReceiver<Dealt<P>>,
     stop: Stop,
     limits: Limits,
     /// All threads wait here when their connections are closed.
@@ -262,17 +280,17 @@ struct Thread<P> {
 
 impl<P: Protocol> Thread<P> {
     /// Serves until the port stops; the first thread accepts too.
-    async fn run(self, accept: Option<(Listeners, Vec<UnboundedSender<Dealt>>)>) {
+    async fn run(self, accept: Option<(Listeners, Arc<Spawner<P>>)>) {
         let Thread { protocol, mut dealt, stop, limits, all_drained } = self;
         let shared = Rc::new(protocol.clone().begin_thread());
         let mut background = spawn_local(P::background(shared.clone()));
-        if let Some((listener, dealers)) = accept {
+        if let Some((listener, spawner)) = accept {
             let (mut stop, room) = (stop.clone(), Arc::new(Semaphore::new(limits.connections_max)));
             spawn_local(async move {
                 tokio::select! {
                     biased;
                     () = stop.begun() => {}
-                    () = deal(listener, &dealers, &room) => {}
+                    () = deal(listener, &spawner, &room) => {}
                 }
             });
         }
@@ -285,7 +303,14 @@ impl<P: Protocol> Thread<P> {
                 // Removes ended connections from the set.
                 Some(_) = connections.join_next() => {}
                 next = dealt.recv() => {
-                    let Some(Dealt { accepted: Accepted { stream, client, is_plain }, permit }) = next else { break };
+                    let (Accepted { stream, client, is_plain }, permit) = match next {
+                        Some(Dealt::Accepted(accepted, permit)) => (accepted, permit),
+                        Some(Dealt::Spawned(serve)) => {
+                            connections.spawn_local(serve(shared.clone(), stop.clone()));
+                            continue;
+                        }
+                        None => break,
+                    };
                     let (protocol, shared, stop) = (protocol.clone(), shared.clone(), stop.clone());
                     connections.spawn_local(async move {
                         match open(&*protocol, stream, is_plain).await {
@@ -298,6 +323,9 @@ impl<P: Protocol> Thread<P> {
                 ended = &mut background => panic!("the background task of a port thread has ended: {ended:?}"),
             }
         }
+        // Closes the connections that still arrive.
+        drop(dealt);
+        P::begin_stop(&shared);
         let deadline = Instant::now() + limits.drain_deadline;
         let drained = async { while connections.join_next().await.is_some() {} };
         if timeout_at(deadline, drained).await.is_err() {
@@ -321,16 +349,15 @@ async fn open<P: Protocol>(protocol: &P, socket: std::net::TcpStream, is_plain: 
 }
 
 /// Accepts connections and distributes them, for as long as it is polled.
-async fn deal(listener: Listeners, dealers: &[UnboundedSender<Dealt>], room: &Arc<Semaphore>) {
+async fn deal<P: Protocol>(listener: Listeners, spawner: &Spawner<P>, room: &Arc<Semaphore>) {
     let mut listener = match listener.start().await {
         Ok(listener) => listener,
         Err(error) => return tracing::error!("cannot accept connections: {error}"),
     };
-    for dealer in dealers.iter().cycle() {
+    loop {
         // The permit first: connections beyond the limit wait in the accept queue of the system.
         let permit = room.clone().acquire_owned().await.expect("the semaphore is never closed");
-        // Sending fails only if that thread has ended.
-        drop(dealer.send(Dealt { accepted: accept(&mut listener).await, permit }));
+        spawner.send(Dealt::Accepted(accept(&mut listener).await, permit));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     future::poll_fn,
     io,
+    os::fd::AsFd,
     pin::{Pin, pin},
     task::{Context, Poll},
     time::Duration,
@@ -39,6 +40,14 @@ impl Stream {
             Stream::Plain(socket) => socket,
             Stream::Tls(tls) => tls.get_mut().0,
         }
+    }
+
+    /// Moves the socket to the runtime of this thread. Its events then no longer wake the thread that accepted it.
+    pub(crate) fn move_here(&mut self) -> io::Result<()> {
+        let socket = self.socket_mut();
+        // The TLS state cannot leave its stream, so the socket inside is replaced by a duplicate of its descriptor.
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 
     /// Whether the client begins with HTTP/2. With TLS the handshake has decided that. Otherwise this waits for the first bytes,

@@ -28,9 +28,10 @@ pub struct Client {
     /// The address of this server that it connected to.
     pub local: SocketAddr,
     pub connected: Duration,
-    /// Wakes the task of the connection when it is killed.
+    /// Wakes the task of the connection when it is killed, or the port stops.
     waker: AtomicWaker,
     is_killed: AtomicBool,
+    is_stopping: AtomicBool,
     /// `CLIENT UNBLOCK` has changed [`About::blocking`].
     pub unblocked: Notify,
     /// It was connected while this node was the primary of a replica set.
@@ -106,6 +107,7 @@ impl Client {
             connected,
             waker: AtomicWaker::new(),
             is_killed: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             unblocked: Notify::new(),
             expects_primary: AtomicBool::new(false),
             imports: AtomicBool::new(false),
@@ -173,7 +175,22 @@ impl Client {
         self.waker.wake();
     }
 
-    /// Lets a kill wake the current task from now on. That must be the task of the connection.
+    /// Makes the running requests of the connection its last ones.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.waker.wake();
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Waits for a stop, in the [registered](Self::register) task.
+    pub fn stopping(&self) -> impl Future<Output = ()> {
+        poll_fn(|_| if self.is_stopping() { Poll::Ready(()) } else { Poll::Pending })
+    }
+
+    /// Lets a kill or a stop wake the current task from now on. That must be the task of the connection.
     pub async fn register(&self) {
         poll_fn(|cx| {
             self.waker.register(cx.waker());

@@ -7,14 +7,14 @@ use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 use crate::{
     node::{
         DataType, Entry,
-        error::{Code, Error},
+        error::{Code, Error, VALUE_SETTING},
         stream::StreamId,
         transaction::{Aborted, Refused},
     },
     replies::marks::REPLY_TOO_LONG,
 };
 
-const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
+const READ_ONLY: &str = "READONLY You can't write against a read only replica. Connect to the --primary-port of any node to reach the primary.";
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Why a command failed.
@@ -125,7 +125,7 @@ impl Fail {
         if len > 512 << 20 {
             Fail::text(TEXT)
         } else {
-            Fail::Text(format!("{TEXT}, len={len} max={max}").into())
+            Fail::Text(format!("{TEXT}, len={len} max={max} {VALUE_SETTING}").into())
         }
     }
 

@@ -80,6 +80,21 @@ impl Config {
         if self.sentinel_port.is_some() && server.resp.is_none() {
             return Err(off("--sentinel-port"));
         }
+        if self.sentinel_no_auth && self.sentinel_port.is_none() {
+            return Err(Error::invalid(
+                "--sentinel-no-auth opens only the port of --sentinel-port: set that too",
+            ));
+        }
+        if let Some(port) = self.primary_port {
+            let resp =
+                server.resp.as_mut().filter(|_| self.has_resp_port).ok_or_else(|| off("--primary-port"))?;
+            if [0, resp.port, server.listen.port()].contains(&port) || self.sentinel_port == Some(port) {
+                return Err(Error::invalid(format!(
+                    "--primary-port needs a fixed port of its own, got={port}"
+                )));
+            }
+            resp.required = true;
+        }
         Ok(())
     }
 

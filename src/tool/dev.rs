@@ -53,6 +53,7 @@ pub(crate) struct Options {
     pub sets_max: Option<usize>,
     pub port: u16,
     pub resp_port: u16,
+    pub primary_port: Option<u16>,
     pub data_dir: Option<PathBuf>,
     pub flags: Vec<OsString>,
     pub has_tls: bool,
@@ -62,6 +63,10 @@ pub(crate) struct Options {
 impl Options {
     fn ports(&self, node: usize) -> [u16; 2] {
         [self.port, self.resp_port].map(|first| first + node as u16)
+    }
+
+    fn primary_port(&self, node: usize) -> Option<u16> {
+        self.primary_port.map(|first| first + node as u16)
     }
 
     fn url(&self, node: usize) -> String {
@@ -74,16 +79,9 @@ impl Options {
 /// # Errors
 /// `CannotListen`; `Io` if a node does not start.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    for port in
-        (0..options.sets_max.unwrap_or(options.sets) * options.nodes).flat_map(|node| options.ports(node))
-    {
-        TcpListener::bind(("127.0.0.1", port)).map_err(|e| {
-            Error::new(
-                Code::CannotListen,
-                format!("cannot listen on port {port}: {e}; choose others with --port or --resp-port"),
-            )
-        })?;
-    }
+    (0..options.sets_max.unwrap_or(options.sets) * options.nodes)
+        .flat_map(|node| options.ports(node).into_iter().chain(options.primary_port(node)))
+        .try_for_each(check_port)?;
     let supervised = async {
         let [mut interrupt, mut terminate, mut hangup] = [
             signal(SignalKind::interrupt())?,
@@ -105,6 +103,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     super::runtime()?
         .block_on(supervised)
         .map_err(|e| Error::new(Code::Io, format!("the local cluster has stopped: {e}")))
+}
+
+/// # Errors
+/// `CannotListen` if the port is not free.
+pub(crate) fn check_port(port: u16) -> Result<()> {
+    TcpListener::bind(("127.0.0.1", port)).map(drop).map_err(|e| {
+        let advice = "choose others with --port, --resp-port or --primary-port";
+        Error::new(Code::CannotListen, format!("cannot listen on port {port}: {e}; {advice}"))
+    })
 }
 
 /// Ends a node whose `dev` command was killed. Returns at once on any other node.
@@ -135,6 +142,12 @@ impl Platform<'_> {
         self.resize(options.sets * options.nodes).await?;
         let fate = if options.data_dir.is_some() { "" } else { " (deleted at the end)" };
         say(&format!("dashboard  {}/ui\ndata and logs  {}{fate}", options.url(0), self.dir.display()));
+        if let Some(port) = options.primary_port {
+            let scheme = if options.has_tls { "rediss" } else { "redis" };
+            say(&format!(
+                "applications  {scheme}://localhost:{port} (each primary port leads to the current primary)"
+            ));
+        }
         let (mut is_ready, mut told, mut needed_at, mut answered_at) =
             (false, String::new(), Instant::now(), Instant::now());
         loop {
@@ -236,11 +249,14 @@ impl Platform<'_> {
             "--node-id",
             &name,
         ]);
+        let primary_port = options.primary_port(node);
+        command.args(primary_port.map(|port| format!("--primary-port={port}")));
         command.arg("--data-dir").arg(self.dir.join(&name));
         command.args(peer_flags(node, options.nodes, |node| options.url(node))).args(&options.flags);
         // Ctrl-C reaches only this process: a second signal would cut a node's stop short.
         let server = Server::spawn(command.env(ENV_PARENT, process::id().to_string()).process_group(0))?;
-        say(&format!("{name}  {url}  redis localhost:{resp}  pid {}", server.id()));
+        let primary_port = primary_port.map(|port| format!("  primary port {port}")).unwrap_or_default();
+        say(&format!("{name}  {url}  redis localhost:{resp}{primary_port}  pid {}", server.id()));
         Ok(LocalNode {
             server,
             client: Client::new(url.parse().map_err(io::Error::other)?, None)

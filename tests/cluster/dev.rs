@@ -50,10 +50,12 @@ fn endpoint(port: u16) -> Endpoint {
 }
 
 impl Dev {
+    /// `PRIMARY_PORT` in the flags stands for a free port. The default may belong to another test.
     fn start(flags: &str) -> Dev {
         budget::reserve(3);
-        let (site, (port, claim)) = (Site::new(), consecutive_ports(2 * NODES_MAX));
-        let (process, admin) = (Process::start(&mut command(&site, port, flags)), endpoint(port).client());
+        let (site, (port, claim)) = (Site::new(), consecutive_ports(3 * NODES_MAX));
+        let flags = flags.replace("PRIMARY_PORT", &(port + 2 * NODES_MAX).to_string());
+        let (process, admin) = (Process::start(&mut command(&site, port, &flags)), endpoint(port).client());
         let dev = Dev { process, port, admin, book: Book::default(), site, _claim: claim };
         eventually(|| dev.process.output().contains("ready"));
         dev
@@ -135,20 +137,34 @@ fn a_killed_node_returns_and_a_signal_ends_all() {
     }
     let unused = dev.port + 2;
     for (port, flags, code, reason) in [
-        (dev.port, "", 3, "cannot listen on port"),
+        (dev.port, "--sets 2", 3, "cannot listen on port"),
         (unused, "--nodes 2", 2, "--nodes 1 or 3"),
         (65534, "", 2, "3 ports of their own"),
         (unused, "--autoscale 3..1", 2, "such as 1..3"),
+        (unused, "--sets 2 --primary-port 1", 2, "reaches one set"),
+        (unused, "--primary-port 65535", 2, "3 ports of its own"),
         (unused, "-- --port=1", 2, "dev chooses --port"),
-        (unused, "-- --max-memory much", 2, "--max-memory"),
+        (unused, "--sets 2 -- --max-memory much", 2, "--max-memory"),
     ] {
         let line = format!("dev --port {port} --resp-port {} {flags}", unused + NODES_MAX);
         Process::start(&mut dev.site.tool(&line)).end().is(code, &[reason]);
     }
     dev.process.signal("INT");
     assert!(dev.process.wait().success() && dev.running() == 0);
-    let mut fewer = Process::start(&mut command(&dev.site, dev.port, "--nodes 1 --"));
+    let flags = format!("--nodes 1 --primary-port {unused} --");
+    let mut fewer = Process::start(&mut command(&dev.site, dev.port, &flags));
     assert!(!fewer.wait().success() && fewer.output().contains("spread over 2 sets"), "{}", fewer.output());
+}
+
+#[test]
+fn each_node_of_a_set_takes_writes_on_its_primary_port() {
+    let dev = Dev::start("--primary-port PRIMARY_PORT -- --election-timeout=4s");
+    let first = dev.port + 2 * NODES_MAX;
+    assert!(dev.process.output().contains(&format!("applications  rediss://localhost:{first}")));
+    for node in 0..3 {
+        let port = Endpoint { resp: ([127, 0, 0, 1], first + node).into(), ..dev.node(node) };
+        super::primary_port::connected(port, &["SET", "k", "v"]);
+    }
 }
 
 #[test]
@@ -212,7 +228,9 @@ fn a_full_node_grows_and_a_set_that_an_operator_has_drained_stays_out() {
 
 #[test]
 fn a_node_predicts_what_more_memory_gains_and_advises_another_set() {
-    let mut dev = Dev::start(&format!("--nodes 1 -- --max-items 100 --eviction lru --fsync never {TIMERS}"));
+    let mut dev = Dev::start(&format!(
+        "--nodes 1 --primary-port PRIMARY_PORT -- --max-items 100 --eviction lru --fsync never {TIMERS}"
+    ));
     eventually(|| {
         dev.admin.json("/v1/stats")["prediction"]["problem"]
             == "There is too little traffic for a prediction."

@@ -113,7 +113,8 @@ def check_objects(manifest: Manifest, single: Manifest) -> None:
     ports = [(each["port"], manifest.port(each["targetPort"])) for each in headless["ports"]]
     assert ports == [(manifest.port(name),) * 2 for name in ["http", "redis"]], "a headless service cannot translate ports"
     [clients] = services.values()
-    assert [manifest.port(each["targetPort"]) for each in clients["ports"]] == [manifest.port("http")]
+    targets = {each["port"]: manifest.port(each["targetPort"]) for each in clients["ports"]}
+    assert targets == {8080: manifest.port("http"), 6379: manifest.port("primary")}, "every pod must take writes on these ports"
     assert not clients.get("publishNotReadyAddresses"), "clients would reach nodes that are not ready"
 
     [budget] = manifest.all("PodDisruptionBudget")
@@ -286,9 +287,11 @@ def check_start(cluster: Cluster) -> None:
     assert members == {pod.name: f"http://{pod.host}:{cluster.manifest.port('http')}" for pod in cluster.pods}, members
 
 
-def check_sentinel(cluster: Cluster) -> None:
+def check_redis_clients(cluster: Cluster) -> None:
     for pod in cluster.pods:
         until(lambda: cluster.primary(pod), f"{pod.name} to name a primary to Redis clients", PATIENCE)
+        port = cluster.manifest.port("primary")
+        until(lambda: redis(pod.address, port, "SET by-service yes") == "OK", f"a Redis write through {pod.name}", PATIENCE)
 
 
 def check_rolling_restart(cluster: Cluster) -> list[str]:
@@ -344,9 +347,9 @@ def main() -> None:
     with Site(binary) as site:
         cluster = Cluster(site, manifest)
         check_start(cluster)
-        check_sentinel(cluster)
+        check_redis_clients(cluster)
         keys = check_rolling_restart(cluster)
-        check_sentinel(cluster)
+        check_redis_clients(cluster)
         check_lost_volume(cluster, keys)
     print(f"the replica set of the manifest has all {len(keys)} acknowledged writes after a rolling restart and a lost volume")
 

@@ -9,4 +9,5 @@ mod collection;
 mod data;
 mod fixture;
 mod interface;
+mod primary_port;
 mod rolling;

@@ -326,7 +326,10 @@ fn redis_clients_see_roles_and_can_wait_for_replicas() {
     assert_eq!(primary.say("WAIT 1 5000"), ":1");
     assert_eq!(primary.say("WAIT 2 10"), ":1", "there is only one");
     assert_eq!(replica.say("GET k"), "\"v\"");
-    assert_eq!(replica.say("SET k w"), "-READONLY You can't write against a read only replica.");
+    assert_eq!(
+        replica.say("SET k w"),
+        "-READONLY You can't write against a read only replica. Connect to the --primary-port of any node to reach the primary."
+    );
     assert!(replica.say("DEL absent").starts_with("-READONLY"));
     let mut listener = replica.connect();
     listener.say("SUBSCRIBE news");

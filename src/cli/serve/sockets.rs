@@ -17,6 +17,7 @@ use crate::{
 
 pub(super) struct Sockets {
     pub http: Option<Listeners>,
+    /// Includes the sockets of `--primary-port`, after the others.
     pub redis: Option<Listeners>,
     /// Where the Redis protocol is served, or why it is not.
     pub redis_line: String,
@@ -102,6 +103,12 @@ impl Sockets {
             transient.0.push(path.clone());
             places.push(path.display().to_string());
         }
+        if let Some(port) = config.primary_port {
+            if redis.tcp.is_empty() {
+                return Err(Error::invalid(format!("--primary-port needs a TCP port for {redis_flag} too")));
+            }
+            redis.tcp.extend(on(port, "--primary-port")?);
+        }
         let served = (!places.is_empty()).then(|| format!("on {}", places.join(", ")));
         Ok(Sockets {
             http,
@@ -109,6 +116,7 @@ impl Sockets {
             redis_line: served
                 .into_iter()
                 .chain(refusal)
+                .chain(config.primary_port.map(|port| format!("port {port} always leads to the primary")))
                 .reduce(|one, other| format!("{one}; {other}"))
                 .unwrap_or_else(|| "off".to_owned()),
             sentinel: config.sentinel_port.map(|number| port(number, "--sentinel-port")).transpose()?,

@@ -1,5 +1,10 @@
 //! How nodes find each other (`/v1/set/hello`), and their connections within a replica set and between sets.
 
+use std::{
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+};
+
 use axum::{
     extract::{Request, State},
     http::Uri,
@@ -12,13 +17,16 @@ use crate::{
     cluster,
     http::{
         Shared,
+        layers::caller::Caller,
         message::{error::Result, json::json_text, query::Query},
-        server::guarded::take_over,
+        server::guarded::{into_stream, take_over},
     },
+    net::tunnel::{self, Origin},
     node::{
-        Greeting,
+        Greeting, Role,
         access::Pass,
         error::{Code, Error},
+        replication::show_id,
     },
     replica_set::{FormerMember, message::PROTOCOL},
     replication::messages,
@@ -99,6 +107,45 @@ pub(crate) async fn messages(State(app): Shared, mut request: Request) -> Result
     }))
 }
 
+/// A connection for one client of another node's `--primary-port`. Only a primary accepts it, so tunnels never form a chain.
+pub(crate) async fn tunnel(State(app): Shared, mut request: Request) -> Result<Response> {
+    let query = Query::parse(request.uri().query(), &["of", "ip", "port", "member"])?;
+    refuse_api_key(&request, "nodes that relay clients")?;
+    let (ip, port) = parsed(&query, "ip")?
+        .zip(parsed(&query, "port")?)
+        .ok_or_else(|| Error::invalid("the parameters ip and port are required"))?;
+    let client = SocketAddr::new(client_ip(ip, Caller::of(&request).address), port);
+    let origin = Origin { client, member: parsed(&query, "member")? };
+    if app.node.role() != Role::Primary {
+        return Err(Error::new(Code::ReadOnly, "this node is not the primary").into());
+    }
+    if query.text("of")? != app.node.engine().data_set().ok().map(|of| show_id(of.id)).as_deref() {
+        return Err(Error::new(Code::NoMember, "a node with other data has this address now").into());
+    }
+    if app.tunnels.is_none() {
+        return Err(
+            Error::invalid("this node does not serve the Redis protocol: give it a --resp-port").into()
+        );
+    }
+    upgrade::check(&request, tunnel::PROTOCOL)?;
+    Ok(upgrade::switch(&mut request, tunnel::PROTOCOL, move |io| {
+        if let (Ok(stream), Some(accept)) = (into_stream(io), &app.tunnels) {
+            accept(stream, origin);
+        }
+    }))
+}
+
+/// The address of a relayed client, as this node would see it. The loopback address of another machine must not count as local.
+fn client_ip(named: IpAddr, relay: IpAddr) -> IpAddr {
+    let is_local = |ip: IpAddr| ip.to_canonical().is_loopback();
+    if is_local(named) && !is_local(relay) { relay } else { named }
+}
+
+fn parsed<T: FromStr>(query: &Query, name: &str) -> Result<Option<T>> {
+    let value = query.text(name)?.map(str::parse).transpose();
+    Ok(value.map_err(|_| Error::invalid(format!("query parameter is not valid, name={name}")))?)
+}
+
 /// Refuses an API key. An admin's key may read the log, but a link votes and writes, and would outlive the key's revocation.
 fn refuse_api_key(request: &Request, who: &str) -> Result<()> {
     if request.extensions().get::<Pass>().is_some_and(Pass::has_key) {
@@ -106,4 +153,18 @@ fn refuse_api_key(request: &Request, who: &str) -> Result<()> {
         return Err(Error::new(Code::NoPeer, what).into());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_on_the_machine_of_a_remote_relay_is_not_local() {
+        let seen =
+            |named: &str, relay: &str| client_ip(named.parse().unwrap(), relay.parse().unwrap()).to_string();
+        assert_eq!(seen("::ffff:127.0.0.1", "192.0.2.1"), "192.0.2.1");
+        assert_eq!(seen("192.0.2.9", "192.0.2.1"), "192.0.2.9");
+        assert_eq!(seen("127.0.0.2", "::1"), "127.0.0.2");
+    }
 }

@@ -5,7 +5,6 @@
 
 use std::{
     io,
-    os::fd::AsFd,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -18,7 +17,6 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     time::{Sleep, sleep},
 };
 
@@ -115,17 +113,27 @@ impl Write for Guarded {
 /// # Errors
 /// If the system refuses, or the client has sent something before the upgrade was confirmed.
 pub(crate) fn take_over(upgraded: Upgraded) -> io::Result<impl AsyncRead + AsyncWrite + Send + use<>> {
+    let mut guarded = leave_http(upgraded)?;
+    guarded.io.inner_mut().move_here()?;
+    Ok(TokioIo::new(guarded))
+}
+
+/// The bare stream of an upgraded connection, for a protocol that has its own deadlines.
+///
+/// # Errors
+/// As [`take_over`].
+pub(crate) fn into_stream(upgraded: Upgraded) -> io::Result<Stream> {
+    Ok(leave_http(upgraded)?.io.into_inner())
+}
+
+fn leave_http(upgraded: Upgraded) -> io::Result<Guarded> {
     let Parts { io: guarded, read_buf, .. } = upgraded
         .downcast::<Guarded>()
         .map_err(|_| io::Error::other("a connection that this port has not accepted"))?;
     if !read_buf.is_empty() {
         return Err(io::Error::other("the client did not wait for the upgrade"));
     }
-    let mut stream = guarded.io.into_inner();
-    let socket = stream.socket_mut();
-    // The TLS state cannot leave its stream, so the socket inside is replaced by a duplicate of its descriptor.
-    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
     // From now on the connection may be idle for hours.
-    emberkeep_client::probe_when_silent(socket)?;
-    Ok(TokioIo::new(Guarded { io: TokioIo::new(stream), stall: None, discard: None, ..guarded }))
+    emberkeep_client::probe_when_silent(guarded.io.inner().socket())?;
+    Ok(Guarded { stall: None, discard: None, ..guarded })
 }

@@ -153,7 +153,7 @@ impl Replication {
     }
 
     /// Whether the node that this replica follows is in a replica set.
-    pub(in crate::node) fn follows_a_set(&self) -> bool {
+    pub(crate) fn follows_a_set(&self) -> bool {
         !self.alternatives.lock().is_empty()
     }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::{ReplicatedLog, Replication};
 use crate::node::{
@@ -57,6 +58,8 @@ pub(crate) struct SetView {
     pub copying: BTreeSet<u64>,
     /// The ports of `--sentinel-port`, by member.
     pub sentinels: BTreeMap<u64, u16>,
+    /// When this member sent the last request for a report that each other member has answered.
+    pub alive_at: BTreeMap<u64, Instant>,
     /// The health check of the members.
     pub members: Option<(Status, String)>,
     /// The health check of the settings.

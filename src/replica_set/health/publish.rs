@@ -404,8 +404,10 @@ impl Publisher {
         self.stored.take_if(|(known, _)| *known != lsn);
         let (_, stored) = self.stored.get_or_insert_with(|| (lsn, node.live().stored_settings()));
         let disk = facts.disk(facts.own);
-        let reports = self.handlers.links.reports.all().into_iter();
-        let sentinels = reports.filter_map(|(id, answered)| Some((id, answered.report?.sentinel?)));
+        let reports = self.handlers.links.reports.all();
+        let alive_at = reports.iter().map(|(id, answered)| (*id, answered.asked_at)).collect();
+        let sentinels =
+            reports.into_iter().filter_map(|(id, answered)| Some((id, answered.report?.sentinel?)));
         let others = facts.reports.iter().filter(|(id, _)| **id != facts.own).flat_map(|(_, report)| report);
         SetView {
             operations: others.flat_map(|report| report.operations.clone()).collect(),
@@ -429,6 +431,7 @@ impl Publisher {
                 .map(|(id, _)| *id)
                 .collect(),
             sentinels: sentinels.chain(self.handlers.sentinel.map(|port| (facts.own, port))).collect(),
+            alive_at,
             members: Some(facts.members_check(&assessment)),
             settings: Some(self.handlers.settings_check(stored)),
             zones: facts.zones_check(&assessment),

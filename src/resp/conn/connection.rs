@@ -28,11 +28,12 @@ use super::{
     backlog::{Backlog, Until},
     blocked::Blocked,
     buffers::{KEPT_LEN_MAX, release_long},
+    early::EarlyState,
     outbox::Outbox,
     run::Runner,
 };
 use crate::{
-    net::{budget::Share, discard::finish, port::Stop, stream::Stream},
+    net::{budget::Share, discard::finish, stream::Stream},
     node::group_commit::GroupCommit,
     resp::{
         client::Client,
@@ -65,9 +66,21 @@ impl From<io::Error> for End {
     }
 }
 
+/// How a client has reached this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Via {
+    RedisPort,
+    PrimaryPort,
+    /// The primary port of the member with this id.
+    Member(u64),
+    /// The primary port of a plain replica.
+    Replica,
+}
+
 /// The state of a connection.
 struct Connection {
     stream: Stream,
+    via: Via,
     shared: Arc<Shared>,
     session: Session,
     parser: Parser,
@@ -90,23 +103,27 @@ struct Connection {
     loaded: Option<Box<cold::Loaded>>,
     /// If it has replies, it also has requests to run next.
     backlog: Option<Box<Backlog>>,
-    /// When the reply with the first of its tickets was sent.
+    /// When the reply with the last of its tickets was sent.
     popped_at: Option<Instant>,
+    /// The reports that the relaying member has sent since that reply, and the time after which the next one counts.
+    relay_reports: Option<(u8, Instant)>,
 }
 
-/// Serves a client until either side closes the connection, or the server stops.
+/// Serves a client until either side closes the connection, or the server stops. The client must have registered this task.
 pub async fn run(
     stream: Stream,
     shared: Arc<Shared>,
     client: Arc<Client>,
     group_commit: Rc<GroupCommit>,
-    mut stop: Stop,
+    via: Via,
+    early: Option<Box<EarlyState>>,
 ) {
     let is_primary = !shared.is_sentinel && shared.node.replication().leader_lease().is_running();
     client.expects_primary.store(is_primary, Ordering::Relaxed);
     let arg_len_max = shared.node.settings().max_value_bytes + ARG_SLACK;
     let mut connection = Connection {
         stream,
+        via,
         session: Session::new(client.clone()),
         parser: Parser::new(arg_len_max),
         pending: Vec::new(),
@@ -121,9 +138,13 @@ pub async fn run(
         loaded: None,
         backlog: None,
         popped_at: None,
+        relay_reports: None,
         shared: shared.clone(),
     };
-    let end = connection.serve(&stop).await;
+    if let Some(early) = early {
+        connection.pending = early.resume(&mut connection.session);
+    }
+    let end = connection.serve().await;
     (connection.blocked, connection.backlog, connection.loaded) = (None, None, None);
     // A close proves no delivery: a proxy that drops a reply closes in order too.
     connection.session.tickets.clear();
@@ -133,7 +154,7 @@ pub async fn run(
             (connection.pending, connection.share) = Default::default();
             (connection.session.queue, connection.session.watched) = (None, None);
             tokio::select! {
-                () = stop.begun() => {}
+                () = client.stopping() => {}
                 () = finish(&mut connection.stream, shared.settings.stall_deadline) => {}
             }
         }
@@ -148,14 +169,16 @@ pub async fn run(
 }
 
 impl Connection {
-    async fn serve(&mut self, stop: &Stop) -> Result<(), End> {
-        let stop = stop.register().await;
-        self.session.client.register().await;
+    async fn serve(&mut self) -> Result<(), End> {
+        // These requests have waited for the end of the load.
+        if !self.pending.is_empty() {
+            Box::pin(self.work()).await?;
+        }
         loop {
             self.session.client.set_idle(
                 self.blocked.is_none() && !self.session.monitors && self.session.subscriptions() == 0,
             );
-            let event = self.next(&stop).await;
+            let event = self.next().await;
             self.session.client.set_idle(false);
             match event {
                 Event::Read(Ok(0)) => return Ok(()),
@@ -169,7 +192,12 @@ impl Connection {
                 }
                 Event::Woken(blocking) => {
                     self.session.blocking = blocking;
+                    let tickets = self.session.tickets.len();
                     self.work().await?;
+                    if self.session.tickets.len() > tickets {
+                        // A later pop of a pipeline gets the whole time to arrive.
+                        (self.popped_at, self.relay_reports) = (None, None);
+                    }
                 }
                 Event::NoMemory => {
                     self.refuse(&Fail::text(NO_MEMORY));
@@ -185,7 +213,7 @@ impl Connection {
                     self.take_pushes(push)?;
                     self.flush(Until::Sent).await?;
                 }
-                Event::Delivered => self.settle(),
+                Event::Delivered => self.settle_if_relayed(),
                 Event::Killed => return Err(End::Done),
                 Event::TooLate => return Err(End::Stalled),
             }

@@ -12,9 +12,13 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::slot_of;
+use emberkeep_client::{PeerKey, slot_of};
 
-use super::connection;
+use super::{
+    connection::{self, Via},
+    early::{EarlyClient, EarlyState},
+    primary_port::{PrimaryPort, kill_after, until_unservable},
+};
 use crate::{
     config::RespSettings,
     net::{
@@ -23,11 +27,12 @@ use crate::{
         port::{Limits, Port, Protocol, Stop},
         stream::Stream,
         tls::Tls,
+        tunnel::{self, Acceptor, Origin},
     },
     node::{
-        Node,
+        Node, Role,
         error::{Code, Error, Result},
-        group_commit::{self, GroupCommit},
+        group_commit::GroupCommit,
     },
     placement::Owner,
     resp::{
@@ -62,22 +67,33 @@ pub fn serve(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
-    serve_with(listener.into(), node, requests, (Config::with_resp(settings), RedisConf::default()), tls)
+    serve_with(
+        (listener.into(), Vec::new()),
+        node,
+        requests,
+        (Config::with_resp(settings), RedisConf::default()),
+        tls,
+        None,
+    )
+    .map(|(port, _)| port)
 }
 
-/// Serves the Redis protocol like [`serve`], with all settings of the server.
+/// Serves the Redis protocol like [`serve`], with all settings of the server. `listener` includes the sockets of
+/// `--primary-port`, so that both ports share their subscriptions, tracking and limits. It comes with the clients that have connected
+/// during the load.
 ///
 /// # Errors
 /// `Io` if no thread can be started.
 pub(crate) fn serve_with(
-    listener: Listeners,
+    listener: (Listeners, Vec<EarlyClient>),
     node: Arc<Node>,
     requests: Arc<Budget>,
     settings: (Config, RedisConf),
     tls: Option<Arc<Tls>>,
-) -> Result<Port> {
+    peer_key: Option<PeerKey>,
+) -> Result<(Port, Acceptor)> {
     manual::publish(&node);
-    serve_as(false, listener, node, requests, settings, tls)
+    serve_as(false, listener, node, requests, settings, tls, peer_key)
 }
 
 /// Serves the port of `--sentinel-port` until [`Port::stop`].
@@ -92,17 +108,19 @@ pub(crate) fn serve_sentinel(
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
     config.server.resp.get_or_insert_default().threads = 1;
-    serve_as(true, listener, node, requests, (config, RedisConf::default()), tls)
+    serve_as(true, (listener, Vec::new()), node, requests, (config, RedisConf::default()), tls, None)
+        .map(|(port, _)| port)
 }
 
 fn serve_as(
     is_sentinel: bool,
-    listener: Listeners,
+    (listener, early): (Listeners, Vec<EarlyClient>),
     node: Arc<Node>,
     requests: Arc<Budget>,
     settings: (Config, RedisConf),
     tls: Option<Arc<Tls>>,
-) -> Result<Port> {
+    peer_key: Option<PeerKey>,
+) -> Result<(Port, Acceptor)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot serve the Redis protocol: {e}"));
     let address = listener.local_addr().map_err(failed)?;
     let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
@@ -118,12 +136,21 @@ fn serve_as(
             (Number::named(name.as_bytes()).expect("it was checked").set)(&shared, *value)
         });
     }
-    let redis = Redis { shared, has_first: AtomicBool::new(false), tls };
-    Port::serve_on("resp", listener, &Arc::new(redis), limits).map_err(failed)
+    let primary_port = PrimaryPort::new(shared.clone(), peer_key);
+    let redis = Redis { shared, primary_port, has_first: AtomicBool::new(false), tls };
+    let (port, spawner) = Port::serve_spawning("resp", listener, &Arc::new(redis), limits).map_err(failed)?;
+    for client in early {
+        spawner.spawn(move |thread: Rc<Thread>, stop| thread.serve_early(client, stop));
+    }
+    let accept = move |stream, origin| {
+        spawner.spawn(move |thread: Rc<Thread>, stop| thread.serve_tunnel(stream, origin, stop))
+    };
+    Ok((port, Box::new(accept)))
 }
 
 struct Redis {
     shared: Arc<Shared>,
+    primary_port: PrimaryPort,
     /// A thread has taken the work that only one does.
     has_first: AtomicBool,
     tls: Option<Arc<Tls>>,
@@ -133,6 +160,77 @@ struct Redis {
 struct Thread {
     redis: Arc<Redis>,
     group_commit: Rc<GroupCommit>,
+}
+
+impl Thread {
+    /// Admits a client by its address and the limit of connections, and serves or relays it.
+    async fn serve(
+        self: Rc<Self>,
+        mut stream: Stream,
+        (peer, local): (SocketAddr, SocketAddr),
+        via: Via,
+        early: Option<Box<EarlyState>>,
+        stop: Stop,
+    ) {
+        let Redis { shared, primary_port, .. } = &*self.redis;
+        if shared.node.access().is_protected_from(peer.ip()) {
+            return connection::turn_away(stream, PROTECTED).await;
+        }
+        let Some(client) = shared.connect(peer, local) else {
+            return connection::turn_away(stream, b"-ERR max number of clients reached\r\n").await;
+        };
+        let _connected = Connected { thread: self.clone(), client: client.clone() };
+        client.register().await;
+        // A later stop finds the client in the list.
+        if stop.has_begun() {
+            return;
+        }
+        if via == Via::PrimaryPort && early.is_none() {
+            let Some(own) = primary_port.relay_unless_primary(stream, &client).await else { return };
+            stream = own;
+        }
+        let member = if let Via::Member(id) = via { Some(id) } else { None };
+        let _watch =
+            (via != Via::RedisPort).then(|| kill_after(until_unservable(shared.clone(), member), &client));
+        let _counted = self.group_commit.connect();
+        connection::run(stream, shared.clone(), client, self.group_commit.clone(), via, early).await;
+    }
+
+    /// The address that a client has connected to, and which port that is.
+    fn entrance(&self, stream: &Stream) -> (SocketAddr, Via) {
+        let shared = &self.redis.shared;
+        let local = stream.socket().local_addr().unwrap_or(shared.address);
+        let is_primary_port = shared.config.primary_port == Some(local.port());
+        (local, if is_primary_port { Via::PrimaryPort } else { Via::RedisPort })
+    }
+
+    /// Continues a connection that began during the load. It cannot be relayed, because it has a state already.
+    async fn serve_early(self: Rc<Self>, EarlyClient { mut stream, peer, state }: EarlyClient, stop: Stop) {
+        if let Err(error) = stream.move_here() {
+            return tracing::debug!(%peer, %error, "a connection was not continued after the load");
+        }
+        let (local, via) = self.entrance(&stream);
+        if via == Via::RedisPort || self.redis.shared.node.role() == Role::Primary {
+            self.serve(stream, (peer, local), via, Some(Box::new(state)), stop).await;
+        }
+    }
+
+    /// Serves the client of another node's primary port.
+    async fn serve_tunnel(self: Rc<Self>, mut stream: Stream, origin: Origin, stop: Stop) {
+        let local = match stream.move_here().and_then(|()| stream.socket().local_addr()) {
+            Ok(http) => SocketAddr::new(http.ip(), self.redis.shared.address.port()),
+            Err(error) => return tracing::debug!(peer = %origin.client, %error, "a tunnel was not served"),
+        };
+        tunnel::allow_backpressure(stream.socket());
+        self.serve(
+            stream,
+            (origin.client, local),
+            origin.member.map_or(Via::Replica, Via::Member),
+            None,
+            stop,
+        )
+        .await;
+    }
 }
 
 impl Protocol for Redis {
@@ -149,16 +247,12 @@ impl Protocol for Redis {
     }
 
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
-        if thread.redis.shared.node.access().is_protected_from(client.ip()) {
-            return connection::turn_away(stream, PROTECTED).await;
-        }
-        let local = stream.socket().local_addr().unwrap_or(thread.redis.shared.address);
-        let Some(client) = thread.redis.shared.connect(client, local) else {
-            return connection::turn_away(stream, b"-ERR max number of clients reached\r\n").await;
-        };
-        let _counted = thread.group_commit.connect();
-        let _connected = Connected { thread: thread.clone(), client: client.clone(), _counted };
-        connection::run(stream, thread.redis.shared.clone(), client, thread.group_commit.clone(), stop).await;
+        let (local, via) = thread.entrance(&stream);
+        thread.serve(stream, (client, local), via, None, stop).await;
+    }
+
+    fn begin_stop(thread: &Thread) {
+        thread.redis.shared.clients().iter().for_each(|client| client.stop());
     }
 
     /// The group commit, without which no reply would leave. One thread also does the work of the whole port.
@@ -234,7 +328,6 @@ impl Drop for Thread {
 struct Connected {
     thread: Rc<Thread>,
     client: Arc<Client>,
-    _counted: group_commit::Connected,
 }
 
 impl Drop for Connected {

@@ -8,11 +8,11 @@ use std::{
     task::Poll,
 };
 
-use tokio::io::AsyncWrite;
+use tokio::{io::AsyncWrite, time::Instant};
 
-use super::{Connection, End};
+use super::{Connection, End, Via};
 use crate::{
-    node::Value,
+    node::{Role, Value},
     resp::{
         command::pubsub::write_push,
         conn::{
@@ -38,10 +38,17 @@ impl Connection {
     }
 
     /// Waits until the replies may be released. Returns false if an error has replaced them.
+    ///
+    /// A client of the primary port gets no reply from a former primary. Clients reconnect after a close, but many give up at
+    /// `READONLY`.
     async fn release(&mut self) -> bool {
-        let Connection { outbox, shared, group_commit, session, .. } = self;
-        let may_go_on = outbox.release(shared, group_commit, session.proto).await;
+        let Connection { outbox, shared, group_commit, session, via, .. } = self;
+        let is_deposed = || *via != Via::RedisPort && shared.node.role() != Role::Primary;
+        let may_go_on = !is_deposed() && outbox.release(shared, group_commit, session.proto).await;
         if !may_go_on {
+            if is_deposed() {
+                outbox.replies.clear();
+            }
             // The tickets belong to the replaced replies.
             session.tickets.clear();
         }
@@ -101,9 +108,33 @@ impl Connection {
 
     /// Notes that the replies with popped elements have left, unless some still wait.
     pub(super) fn settle(&mut self) {
-        self.popped_at = None;
+        (self.popped_at, self.relay_reports) = (None, None);
         if self.backlog.is_none() {
             Redelivery::settle(&self.shared.node, &mut self.session.tickets);
+        }
+    }
+
+    /// Settles the pops of a silent client, unless their reply may be stuck in the node that relays it. Otherwise the wait for
+    /// the delivery begins again.
+    ///
+    /// A member must report in two different waits. After one report it might have frozen before it copied the reply, or have
+    /// just thawed and be about to close the tunnel.
+    pub(super) fn settle_if_relayed(&mut self) {
+        let Some(since) = self.popped_at.take() else { return };
+        let is_delivered = match self.via {
+            Via::RedisPort | Via::PrimaryPort => true,
+            Via::Member(id) => {
+                let (count, after) = self.relay_reports.get_or_insert((0, since));
+                if self.shared.node.log().set_view().alive_at.get(&id).is_some_and(|at| *at > *after) {
+                    (*count, *after) = (*count + 1, Instant::now());
+                }
+                *count == 2
+            }
+            // It sends no reports, so only the next request proves the delivery.
+            Via::Replica => false,
+        };
+        if is_delivered {
+            self.settle();
         }
     }
 

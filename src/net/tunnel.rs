@@ -1,0 +1,129 @@
+//! Tunnels: connections between nodes that each carry the bytes of one Redis client.
+//!
+//! A tunnel is `GET /v1/tunnel`, upgraded. The query names the client, so the proof of the peer key covers its address.
+//!
+//! Not here: when a tunnel opens and closes (`resp::conn::primary_port`).
+
+use std::{net::SocketAddr, time::Duration};
+
+use bytes::Bytes;
+use emberkeep_client::{
+    Address, Client, PeerKey, close_when_unacknowledged,
+    peer::{PROOF_HEADER, SCHEME},
+};
+use http_body_util::{BodyExt, Limited};
+use hyper::{Request, Response, StatusCode, body::Incoming, header, upgrade::Upgraded};
+use hyper_util::rt::TokioIo;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use tokio_rustls::client::TlsStream;
+
+use super::stream::Stream;
+
+pub(crate) const PROTOCOL: &str = "emberkeep-tunnel/1";
+/// The tunnels that a node opens at a time. Each needs one more connection meanwhile, for the challenge.
+pub(crate) const OPENING_MAX: usize = 32;
+const REFUSAL_LEN_MAX: usize = 4 << 10;
+
+/// Where a tunnel comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Origin {
+    pub client: SocketAddr,
+    /// The id of the member that relays the client. `None` for a plain replica.
+    pub member: Option<u64>,
+}
+
+/// Hands a tunnel that the HTTP port has accepted to the Redis port.
+pub(crate) type Acceptor = Box<dyn Fn(Stream, Origin) + Send + Sync>;
+
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+/// An open tunnel, at the node that relays its client.
+pub(crate) struct Tunnel {
+    pub stream: Box<dyn Duplex>,
+    /// Bytes for the client that have arrived together with the upgrade.
+    pub received: Bytes,
+}
+
+/// Why no tunnel was opened.
+#[derive(Debug)]
+pub(crate) enum NotOpened {
+    /// The node does not answer, or is not the primary at the moment.
+    Unavailable(String),
+    /// The release of the node has no tunnels.
+    Unsupported,
+    /// The settings or the data of the two nodes do not fit.
+    Refused(String),
+}
+
+impl Tunnel {
+    /// Opens a tunnel to the primary of this data set. The caller sets the deadline.
+    pub async fn open(
+        primary: &Address,
+        key: Option<PeerKey>,
+        data_set: &str,
+        Origin { client, member }: Origin,
+    ) -> Result<Tunnel, NotOpened> {
+        let mut target = format!("/v1/tunnel?of={data_set}&ip={}&port={}", client.ip(), client.port());
+        target.extend(member.map(|id| format!("&member={id}")));
+        let request =
+            Request::get(target).header(header::UPGRADE, PROTOCOL).header(header::CONNECTION, "upgrade");
+        let (has_key, peer) = (key.is_some(), Client::new(primary.clone(), key));
+        let response = match peer.send_as_peer(request.body(()).expect("the target is valid")).await {
+            Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => response,
+            Ok(response) if lacks_route(&response, has_key) => return Err(NotOpened::Unsupported),
+            Ok(response) => return Err(refusal(response).await),
+            Err(error) if error.is_rejection() => return Err(NotOpened::Refused(error.to_string())),
+            Err(error) => return Err(NotOpened::Unavailable(error.to_string())),
+        };
+        hyper::upgrade::on(response).await.map(Tunnel::of).map_err(|e| NotOpened::Unavailable(e.to_string()))
+    }
+
+    fn of(upgraded: Upgraded) -> Tunnel {
+        match upgraded.downcast::<TokioIo<TcpStream>>() {
+            Ok(plain) => {
+                allow_backpressure(plain.io.inner());
+                Tunnel { stream: Box::new(plain.io.into_inner()), received: plain.read_buf }
+            }
+            Err(other) => {
+                let tls =
+                    other.downcast::<TokioIo<TlsStream<TcpStream>>>().expect("a client uses TCP or TLS");
+                allow_backpressure(tls.io.inner().get_ref().0);
+                Tunnel { stream: Box::new(tls.io.into_inner()), received: tls.read_buf }
+            }
+        }
+    }
+}
+
+/// Removes the TCP timeout of HTTP connections. It would also end a tunnel whose other end only reads nothing for a while, as
+/// during `CLIENT PAUSE`.
+pub(crate) fn allow_backpressure(socket: &TcpStream) {
+    if let Err(error) = close_when_unacknowledged(socket, Duration::ZERO) {
+        tracing::debug!("cannot reset TCP_USER_TIMEOUT: {error}");
+    }
+}
+
+/// For an unknown route a node does not ask for the peer key, and may refuse the request as that of a client.
+fn lacks_route(response: &Response<Incoming>, has_key: bool) -> bool {
+    let challenge = response.headers().get(header::WWW_AUTHENTICATE);
+    let is_for_peers = response.headers().contains_key(PROOF_HEADER)
+        || challenge.is_some_and(|challenge| challenge.as_bytes().starts_with(SCHEME.as_bytes()));
+    match response.status() {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => has_key && !is_for_peers,
+        status => status == StatusCode::NOT_FOUND,
+    }
+}
+
+async fn refusal(response: Response<Incoming>) -> NotOpened {
+    let status = response.status();
+    let body = Limited::new(response.into_body(), REFUSAL_LEN_MAX).collect().await.unwrap_or_default();
+    let problem: serde_json::Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    let why =
+        problem["detail"].as_str().map_or_else(|| format!("it answers with status {status}"), str::to_owned);
+    let may_pass = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+    if may_pass { NotOpened::Unavailable(why) } else { NotOpened::Refused(why) }
+}
