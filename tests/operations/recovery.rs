@@ -162,16 +162,11 @@ fn a_founder_is_not_elected_while_a_site_that_returned_after_the_report_is_start
     let mut set = start(&Site::new(), 1, &TWO_SITES[..4], &[]);
     let mut book = fill(&set);
     lose(&mut set, &[0, 1, 2], 3);
-    // The restart of the founder waits for the end of its configuration.
-    let config = set[3].site.path("node3.toml");
-    replace_by_pipe(&config);
-    order_recovery(&set[3]);
-    let pipe = fs::File::options().read(true).write(true).open(&config).unwrap();
+    let pipe = order_recovery_and_hold_restart(&set[3]);
     bring_back_east(&mut set, &mut book);
     (0..3).for_each(|node| set[node].kill());
     let segments = [0, 1, 2].map(|node| start_without_end(&mut set[node]));
-    [false, true].into_iter().for_each(|is_allowed| allow_startup(&set[3], is_allowed));
-    drop(pipe);
+    release_restart(&set[3], pipe);
     eventually(|| set[3].output().contains("an old node is starting") || set[3].is_ready());
     restart_whole(&mut set, segments);
     assert!(set[3].output().contains("stays in its set"));
@@ -192,6 +187,39 @@ fn allow_missing_gives_up_a_starting_node_until_the_founder_restarts() {
     set[0].kill();
     set[3].serve();
     set.expect(&book);
+}
+
+/// Regression: the founder of the second set gave up after 5 s, and only the first set was recovered.
+#[test]
+fn a_founder_waits_for_a_decider_that_restarts_slowly() {
+    let mut nodes = start(&Site::new(), 2, THREE_SITES, &[]);
+    let book = fill(&nodes);
+    lose(&mut nodes, &[0, 1, 3, 4], 2);
+    let pipe = order_recovery_and_hold_restart(&nodes[2]);
+    std::thread::sleep(Duration::from_secs(8));
+    release_restart(&nodes[2], pipe);
+    until_recovered(&nodes[2]);
+    book.verify(nodes[2].at, &[QUORUM]);
+}
+
+#[track_caller]
+fn until_recovered(node: &Node) {
+    node.wait_status("the end", |status| {
+        status["verdict"]["writes"] == true && status["operations"][0].is_null()
+    });
+}
+
+/// The restart of the node waits for the end of its configuration, which is the returned pipe.
+fn order_recovery_and_hold_restart(node: &Node) -> fs::File {
+    let config = node.site.path(&format!("{}.toml", node.name));
+    replace_by_pipe(&config);
+    order_recovery(node);
+    fs::File::options().read(true).write(true).open(&config).unwrap()
+}
+
+fn release_restart(node: &Node, pipe: fs::File) {
+    [false, true].into_iter().for_each(|is_allowed| allow_startup(node, is_allowed));
+    drop(pipe);
 }
 
 fn replace_by_pipe(file: &Path) {
@@ -268,9 +296,7 @@ fn a_set_that_has_missed_the_end_of_a_recovery_keeps_the_later_writes_of_its_old
     assert!(nodes[2].run(RECOVER).ok().unwrap_err().contains("first stop the nodes"));
     lose(&mut nodes, &[3, 4], 2);
     nodes[2].run(RECOVER).is(0, &[]);
-    nodes[2].wait_status("the end", |status| {
-        status["verdict"]["writes"] == true && status["operations"][0].is_null()
-    });
+    until_recovered(&nodes[2]);
     book.verify(nodes[2].at, &[QUORUM]);
 }
 

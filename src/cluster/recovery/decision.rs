@@ -36,7 +36,7 @@ use crate::{
 const CHECKING: &str = "checks that the other site is still lost";
 const STARTUP_POLL: Duration = Duration::from_millis(200);
 const WATCH_POLL: Duration = Duration::from_secs(1);
-/// A startup waits this long for a founder that is not starting. Meanwhile it holds up the next recovery.
+/// A survivor that founds no set waits this long for a founder that is not starting. Meanwhile it holds up the next recovery.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A founder waits this long for old nodes that are starting. The other survivors wait for it until [`UNDO_AFTER`].
 const OLD_STARTUP_MAX: Duration = Duration::from_secs(10);
@@ -217,6 +217,8 @@ async fn await_founder(
             }
             Outcome::Coming(_) if since.elapsed() < UNDO_AFTER => {}
             Outcome::Unknown if !is_silent => {}
+            // A founder gets no second attempt, and the decider is silent while it stops.
+            Outcome::Unknown if plan.is_founder() && since.elapsed() < UNDO_AFTER => {}
             _ => return Err("its founder has not begun".to_owned()),
         }
         sleep(STARTUP_POLL).await;

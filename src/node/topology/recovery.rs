@@ -120,14 +120,14 @@ impl Topology {
 
     /// The plan that gave this member its id, until the log has its map and its policy.
     pub fn pending_recovery(&self, id: u64) -> Option<&RecoveryPlan> {
-        self.recovery_plan()
-            .filter(|plan| plan.id == id && self.stored_zones().policy.revision < plan.policy.revision)
+        self.recovery_plan().filter(|plan| plan.is_pending(id, &self.stored_zones().policy))
     }
 
     /// Describes the configuration of the member with this id, as it is after its tail, or after step 3 if that is due.
     pub fn surviving_config(&self, id: u64, tail: &Tail) -> Result<Survivor> {
         let committed = self.config.document()?;
-        if let Some(plan) = self.pending_recovery(id) {
+        // Step 3 may run meanwhile. An answer with the old cluster would tell the other survivors that the recovery is undone.
+        if let Some(plan) = self.recovery_plan().filter(|plan| plan.is_pending(id, &committed.zones.policy)) {
             let mut lacking = Slots::default();
             if let Some((own, common)) = &plan.cluster {
                 lacking.add(&common.map.sets[own].slots);

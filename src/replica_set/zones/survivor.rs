@@ -217,8 +217,9 @@ impl PeerHandlers {
         }
         let own = self.as_survivor().await?;
         let lost = own.members.iter().filter(|(id, _)| !plan.survivors.contains(id));
-        let lost = lost.filter_map(|(_, member)| member.http.parse().ok()).collect();
-        let proposal = Proposal { plan, known: own.named(), lost, is_accepted: false };
+        let lost = Vec::from_iter(lost.filter_map(|(_, member)| member.http.parse().ok()));
+        let given_up = plan.nodes.extract_if(.., |at| lost.contains(at)).collect();
+        let proposal = Proposal { plan, known: own.named(), given_up, is_accepted: false };
         run_blocking(move || node.topology().store_proposal(proposal)).await
     }
 

@@ -35,7 +35,8 @@ pub(crate) struct RecoveryPlan {
     pub policy: ZonePolicy,
     /// The number of the set, and the new cluster.
     pub cluster: Option<(u16, ClusterMetadata)>,
-    /// The survivors of all sets under all their names, and the starting nodes that the operator has given up.
+    /// The survivors of all sets under all their names, and the starting nodes that the operator has given up. A survivor moves
+    /// those of its own set to its proposal.
     pub nodes: Vec<Address>,
 }
 
@@ -73,6 +74,11 @@ impl RecoveryPlan {
     /// Whether a log that ends here has a frame of a new set.
     pub fn has_begun_by(&self, lsn: Lsn) -> bool {
         lsn.term() > self.base()
+    }
+
+    /// Whether this plan gave a member this id, and a log with this policy still lacks the plan's.
+    pub fn is_pending(&self, id: u64, logged: &ZonePolicy) -> bool {
+        self.id == id && logged.revision < self.policy.revision
     }
 
     pub fn is_founder(&self) -> bool {

@@ -36,9 +36,9 @@ pub(crate) struct Proposal {
     pub plan: RecoveryPlan,
     /// All nodes that the survivor knew, so that its startup can look for the lost site.
     pub known: Vec<Address>,
-    /// The members of its old set that are not survivors.
+    /// The members of its old set that were starting, and that the operator has given up.
     #[serde(default)]
-    pub lost: Vec<Address>,
+    pub given_up: Vec<Address>,
     /// The survivor has left its old set.
     pub is_accepted: bool,
 }
@@ -47,7 +47,7 @@ impl Proposal {
     /// Whether a founder must wait for this node while it starts. A survivor may itself wait for the founder. A member that the
     /// operator has given up counts again after the election, because it may have taken writes since.
     pub fn awaits(&self, at: &Address) -> bool {
-        !self.plan.nodes.contains(at) || self.is_accepted && self.lost.contains(at)
+        if self.given_up.contains(at) { self.is_accepted } else { !self.plan.nodes.contains(at) }
     }
 
     /// # Errors
@@ -88,7 +88,7 @@ impl Proposal {
             vfs,
             dir,
             PROPOSAL_FILE,
-            &Proposal { plan, known: vec![], lost: vec![], is_accepted: false },
+            &Proposal { plan, known: vec![], given_up: vec![], is_accepted: false },
         )?;
         remove(vfs, dir, RECOVERY_FILE)
     }
