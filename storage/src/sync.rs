@@ -4,7 +4,7 @@
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use std::{
     sync::{
-        Condvar, Mutex, MutexGuard,
+        Condvar, Mutex, MutexGuard, RwLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
@@ -13,7 +13,7 @@ pub(crate) use std::{
 #[cfg(feature = "shuttle")]
 pub(crate) use shuttle::{
     sync::{
-        Condvar, Mutex, MutexGuard,
+        Condvar, Mutex, MutexGuard, RwLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,

@@ -129,10 +129,13 @@ impl Spares {
         // Used files exist only while spares of their length are missing, and those are prepared first.
         let used = self.lock_used().pop();
         let Some(used) = used else {
-            if self.spendable.load(Ordering::Relaxed) < free_bytes {
+            let spendable = self.spendable.load(Ordering::Relaxed);
+            if spendable < free_bytes {
                 let what = "the remaining disk space is reserved for the next snapshot";
                 return Err(Error::new(ErrorKind::DiskFull, what));
             }
+            // The disk is not measured while a snapshot deletes files.
+            self.set_spendable(spendable.saturating_sub(capacity));
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             let path = config.data_dir.join(WAL_DIR).join(file_name::spare(number));
             return create_spare(vfs, path, capacity, self.wants_zeros(), in_haste);

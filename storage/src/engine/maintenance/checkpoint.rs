@@ -99,6 +99,8 @@ impl Core {
         if !self.has_log() {
             return Err(Error::invalid("this engine keeps nothing on a disk, so there are no snapshots"));
         }
+        // This guard must outlive the turn, whose end resets `written`.
+        let _pruning;
         let turn = self.begin_turn()?;
         self.check_loaded()?;
         let begun = self.timeline.monotonic();
@@ -116,7 +118,7 @@ impl Core {
             }
         }
         let written = self.write_snapshot(begin.0, begin_crc);
-        self.cap_room();
+        _pruning = self.checkpointer.pruning.write();
         let meta = written.inspect_err(|_| self.discard(begin.0))?;
         if let Err(e) = self.adopt(&meta) {
             // If writing the MANIFEST has failed, it may name the snapshot, so this keeps it.

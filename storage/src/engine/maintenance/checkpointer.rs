@@ -6,7 +6,7 @@ use crate::{
     clock::UnixMillis,
     format::manifest::{Manifest, SnapshotMeta},
     lsn::Lsn,
-    sync::{AtomicBool, AtomicU64, Ordering},
+    sync::{AtomicBool, AtomicU64, Ordering, RwLock},
 };
 
 /// See the head of this file.
@@ -15,8 +15,9 @@ pub(crate) struct Checkpointer {
     running: AtomicBool,
     /// Bytes on the disk of the snapshot that is being taken.
     pub(crate) written: AtomicU64,
-    /// While that snapshot deletes files: the room that it had before. Otherwise `u64::MAX`.
-    pub(super) room_max: AtomicU64,
+    /// Locked for writing while that snapshot deletes files, and for reading while the disk is measured. The deleted files return
+    /// the reserve that `written` stands for, so a measurement would count it twice.
+    pub(super) pruning: RwLock<()>,
     /// Blocks of snapshots that were written or verified.
     steps: AtomicU64,
     /// The LSN at which the last snapshot begins; 0 if there is none.
@@ -44,7 +45,7 @@ impl Checkpointer {
         Checkpointer {
             running: AtomicBool::new(false),
             written: AtomicU64::new(0),
-            room_max: AtomicU64::new(u64::MAX),
+            pruning: RwLock::new(()),
             steps: AtomicU64::new(0),
             last: AtomicU64::new(snapshot.map_or(0, |s| s.begin)),
             last_at: AtomicU64::new(at.0),
@@ -128,7 +129,6 @@ pub(crate) struct Turn<'a>(&'a Checkpointer);
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.0.written.store(0, Ordering::Relaxed);
-        self.0.room_max.store(u64::MAX, Ordering::SeqCst);
         self.0.running.store(false, Ordering::SeqCst);
     }
 }

@@ -6,10 +6,7 @@
 //!
 //! Not here: which writes the log admits (`wal::staging::admission`).
 
-use std::{
-    sync::atomic::Ordering::{Relaxed, SeqCst},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::disk_gauges::UNLIMITED;
 use crate::{
@@ -123,12 +120,13 @@ impl Core {
     }
 
     /// Reserves disk space for a snapshot of the current data, and estimates the capacity. Without that space a full disk would
-    /// stay full even if entries are deleted.
+    /// stay full even if entries are deleted. While a snapshot deletes files, the last budget stays.
     pub(crate) fn keep_room_for_snapshot(&self) {
         if !self.has_log() {
             return;
         }
-        let (free, wanted) = (self.room_for_snapshot(), self.next_snapshot_bytes());
+        let Ok(_measuring) = self.checkpointer.pruning.try_read() else { return };
+        let (free, wanted) = (self.free_for_snapshot(), self.next_snapshot_bytes());
         let (spendable, data) = (free.saturating_sub(wanted), self.data_bytes());
         let margin = self.member_margin(spendable);
         self.disk.member_margin.store(margin, Relaxed);
@@ -225,19 +223,6 @@ impl Core {
         self.free_space().saturating_add(self.checkpointer.written.load(Relaxed))
     }
 
-    /// Keeps the room from growing until the running snapshot ends. The files that it deletes return its reserve, which would
-    /// otherwise count twice, and the log would take the room of the next snapshot.
-    pub(super) fn cap_room(&self) {
-        self.checkpointer.room_max.store(self.free_for_snapshot(), SeqCst);
-    }
-
-    /// As [`free_for_snapshot`](Self::free_for_snapshot), within [the cap](Self::cap_room).
-    fn room_for_snapshot(&self) -> u64 {
-        // The cap is set before files are deleted, and lifted after `written` is reset. So it must be read between those two values.
-        let (free, room_max) = (self.free_space(), self.checkpointer.room_max.load(SeqCst));
-        free.saturating_add(self.checkpointer.written.load(Relaxed)).min(room_max)
-    }
-
     /// Free bytes on the disk; unlimited if the file system does not report them.
     pub(crate) fn free_space(&self) -> u64 {
         self.vfs.free_space(&self.settings.data_dir).unwrap_or(UNLIMITED)
@@ -274,7 +259,7 @@ mod tests {
         vfs::Vfs,
     };
 
-    /// Updates the budget after each deletion, as the preparer may, and expects no room for the log.
+    /// Updates the budget after each deletion, as the preparer may, and expects no room for the log and no more capacity.
     #[derive(Debug)]
     struct StaysFull(Arc<OnceLock<Weak<Core>>>);
 
@@ -282,7 +267,9 @@ mod tests {
         fn remove_file(&self, inner: &dyn Vfs, path: &Path) -> io::Result<()> {
             inner.remove_file(path)?;
             if let Some(core) = self.0.get().and_then(Weak::upgrade) {
+                let capacity = core.disk.capacity.load(Relaxed);
                 core.keep_room_for_snapshot();
+                assert!(core.disk.capacity.load(Relaxed) <= capacity, "after {}", path.display());
                 assert_eq!(core.wal.space(), Space::Full, "after {}", path.display());
             }
             Ok(())
