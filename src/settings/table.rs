@@ -28,7 +28,8 @@ use crate::{
         units::{parse_bytes, parse_span},
     },
     node::{
-        Fsync, Policy, Scope, TierSettings, traffic::unread::UNREAD_MAX, upgrade::FORMAT_MAX, users::hex_hash,
+        Fsync, Policy, Scope, TierSettings, key_rules::parse_prefix, traffic::unread::UNREAD_MAX,
+        upgrade::FORMAT_MAX, users::hex_hash,
     },
     placement::autoscale::{Autoscale, parse_sets},
     replica_set::timing::Timing,
@@ -79,6 +80,8 @@ settings! {
     /// Port of the Redis protocol, on the same address; 0 lets the system choose, off disables it. Without this flag,
     /// if 6379 is in use, the server starts with HTTP only [default: 6379]
     Network "resp-port" "PORT" .parameter("port"), parse_resp_port, input resp_port: Option<u16>;
+    /// A second port of the Redis protocol, on which every member of a replica set connects its clients to the current primary
+    Network "primary-port" "PORT", value_parser!(u16), field primary_port: Option<u16> = None;
     /// Threads that serve the Redis protocol, 1 to 256 [default: 1 on one or two cores, else one per core]
     Network "resp-threads" "COUNT" .directive("io-threads", unchanged) .parameter("io-threads"),
         value_parser!(u16).range(1..=256), input resp_threads: u16;
@@ -171,7 +174,8 @@ settings! {
     Replication "replica-of" "URL" .conflicts(&["memory-only"]), Address::from_str,
         set |c, primary| c.server.peers.replica_of = Some(primary);
     /// Addresses of the other nodes of a replica set of three or more, separated by commas. The nodes elect a
-    /// primary. A write is acknowledged when a majority has it on disk. Any node accepts any request
+    /// primary. A write is acknowledged when a majority has it on disk. Any node accepts any HTTP request, and Redis writes
+    /// on --primary-port
     Replication "peers" "URL" .list() .conflicts(&["replica-of"]), parse_peer, set |c, peer| c.server.peers.members.extend(peer);
     /// Address of any node of the cluster that this replica set joins, such as http://localhost:8080. The keys are
     /// then spread over all sets of the cluster. Without --peers this node is a set of its own, and its keys have no
@@ -194,9 +198,11 @@ settings! {
     /// Name by which Redis Sentinel clients ask for the primary of the replica set; use the same on all nodes
     /// [default: mymaster]
     Replication "sentinel-name" "NAME", text(), set |c, name| c.server.resp.get_or_insert_default().sentinel_name = name;
-    /// A port that answers only as Redis Sentinel, usually 26379. StackExchange.Redis needs it; other clients also take
+    /// A port that answers only as Redis Sentinel, usually 26379. StackExchange.Redis and Ray need it; most clients also take
     /// the Redis port as a sentinel
     Replication "sentinel-port" "PORT", value_parser!(u16), field sentinel_port: Option<u16> = None;
+    /// Let --sentinel-port tell any client the addresses of the nodes, without a password. All data still needs one
+    Security "sentinel-no-auth", switch(), field sentinel_no_auth: bool = false;
     /// How long the nodes of a replica set wait for a silent primary before they elect another one, from 500ms to 60s.
     /// At least twice the round trip between them, and three times a sync of their disks [default: 1500ms]
     Replication "election-timeout" "SPAN", parse_election_timeout, field timing: Timing = Timing::default();
@@ -255,6 +261,14 @@ settings! {
     Memory "eviction" "POLICY" .directive("maxmemory-policy", from_maxmemory_policy), Policy::parse,
         field scope: Scope = Scope::default(), field has_eviction: bool = false,
         set |c, policy| (c.server.engine.eviction, c.scope, c.has_eviction) = (policy.eviction, policy.scope, true);
+    /// Keys with this prefix expire, but are never evicted. The flag adds to a list in the data. Repeat the flag, or separate prefixes
+    /// with commas
+    Memory "never-evict" "PREFIX" .list(), parse_prefix, field never_evict: Option<Vec<String>> = None,
+        set |c, prefix| c.never_evict.get_or_insert_default().push(prefix);
+    /// Maximum size of a value, up to 64MiB. It is stored with the data, and never falls [default: 16MiB]
+    Memory "max-value-size" "SIZE", parse_value_size, field max_value_size: Option<u64> = None;
+    /// Maximum size of a key, up to 16KiB. It is stored with the data, and never falls [default: 4KiB]
+    Memory "max-key-size" "SIZE", parse_key_size, field max_key_size: Option<u64> = None;
     /// Keep at most this much of the data in memory, such as 1GiB or 60%, and the other values on an SSD. --max-memory still
     /// limits all data [default: none]
     Memory "max-resident" "SIZE" .validated_as("max_resident", IN_BYTES), MemoryLimit::parse, input max_resident: MemoryLimit;
