@@ -132,6 +132,11 @@ codes! {
     Importing "importing", "An import is running";
 }
 
+/// Ends the refusal of a key that is too long.
+pub(crate) const KEY_SETTING: &str = "setting=--max-key-size";
+/// Ends the refusal of a value that is too long.
+pub(crate) const VALUE_SETTING: &str = "setting=--max-value-size";
+
 /// An error with its code and a message: lower case, variables last.
 #[derive(Clone, Debug)]
 pub struct Error {
@@ -215,6 +220,8 @@ impl Error {
             Code::Behind => {
                 "the result depends on a write that a failover may have taken back: try again".to_owned()
             }
+            Code::KeyTooLarge => format!("{error} {KEY_SETTING}"),
+            Code::ValueTooLarge => format!("{error} {VALUE_SETTING}"),
             _ => error.to_string(),
         };
         Error { source: Some(Box::new(error)), ..Self::new(code, detail) }
@@ -228,6 +235,14 @@ impl Error {
             return Self::from_engine(error);
         }
         Error { source: Some(Box::new(error.clone())), ..Self::new(Code::OutcomeUnknown, error.to_string()) }
+    }
+
+    /// Names the setting behind the refusal of a request body whose limit follows from the longest value.
+    pub(crate) fn naming_value_limit(mut self) -> Self {
+        if self.code == Code::ValueTooLarge {
+            self.detail = format!("{} {VALUE_SETTING}", self.detail);
+        }
+        self
     }
 
     /// The code of the error.

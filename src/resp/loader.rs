@@ -29,7 +29,7 @@ use crate::{
     net::budget::Budget,
     node::{
         AckBarrier, Cursor, DATABASES, Key, Node,
-        error::{Error, Result},
+        error::{Error, KEY_SETTING, Result},
         users::hex_hash,
     },
     settings::Config,
@@ -108,7 +108,7 @@ impl Loader {
                             args.args(),
                             reply,
                             |keys, args, reply| {
-                                let replaced = with_stand_ins(args, shared.node.settings().max_key_bytes);
+                                let replaced = with_stand_ins(args, shared.node.engine().max_key_bytes());
                                 *has_stand_ins |= replaced.is_some();
                                 repeat(keys, replaced.as_ref().map_or(args, OwnedArgs::args), reply)
                             },
@@ -169,7 +169,7 @@ fn with_stand_ins(args: Args<'_>, len_max: usize) -> Option<OwnedArgs> {
         len => {
             let start = word[..len.min(40)].escape_ascii();
             format!(
-                "{STAND_IN}{:.DIGEST_LEN$}the long key \"{start}\", len={len} max={len_max}",
+                "{STAND_IN}{:.DIGEST_LEN$}the long key \"{start}\", len={len} max={len_max} {KEY_SETTING}",
                 hex_hash(word)
             )
             .into()

@@ -229,9 +229,10 @@ impl Shared {
         self.node.run_id().to_owned()
     }
 
-    /// The longest request and the longest reply in bytes: as much as a transaction may write.
+    /// The longest request and the longest reply in bytes: as much as a transaction may write, and one usual value.
     pub fn message_len_max(&self) -> usize {
-        5 * self.node.settings().max_value_bytes.max(1 << 20)
+        let usual = self.node.settings().max_value_bytes.max(1 << 20);
+        self.node.engine().max_transaction_bytes().max(4 * usual) + usual
     }
 
     /// Registers a connection; `None` if the limit is reached.

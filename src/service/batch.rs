@@ -31,7 +31,7 @@ use crate::{
 
 /// Maximum number of operations in a batch.
 pub(crate) const OPS_MAX: usize = 10_000;
-/// Maximum total length of the values in one reply. Reads beyond it return an error.
+/// Maximum total length of the values in one reply, unless a single value may be longer. Reads beyond it return an error.
 const REPLY_LEN_MAX: u64 = 16 << 20;
 /// Maximum number of attempts for an operation whose key is moving to another replica set.
 const ATTEMPTS: usize = 5;
@@ -69,8 +69,7 @@ impl Service {
     /// Runs a batch on the primary. An operation that is an error already keeps it as its result.
     pub(crate) async fn batch(&self, call: &Call, ops: &[Result<Op>]) -> Result<Outcomes> {
         let remote = |hop| async move {
-            let (room, ops) =
-                (Room::new(&self.requests), Vec::from_iter(ops.iter().map(|op| call.admit(op))));
+            let (room, ops) = (Room::new(self), Vec::from_iter(ops.iter().map(|op| call.admit(op))));
             let mut theirs = self
                 .ask(call, &hop, &Vec::from_iter(ops.iter().flatten().copied()), &room)
                 .await?
@@ -84,7 +83,7 @@ impl Service {
 
     /// Runs a batch on this node, for a request that is inside [`Service::run_local`].
     pub(crate) async fn batch_here(&self, call: &Call, ops: &[Result<Op>]) -> Pending<Outcomes> {
-        let (node, room, mut barrier) = (&self.node, Room::new(&self.requests), AckBarrier::default());
+        let (node, room, mut barrier) = (&self.node, Room::new(self), AckBarrier::default());
         let moving = || Error::new(Code::Moving, IS_MOVING);
         let (mut left, mut results) = (Vec::new(), Vec::new());
         for (at, op) in ops.iter().map(|op| call.admit(op)).enumerate() {
@@ -201,7 +200,7 @@ impl Service {
             Ok(Outcome::Found { value, .. }) => room.take(value.len()).and(result),
             _ => result,
         };
-        Ok(self.remote_batch(call, hop, ops, REPLY_LEN_MAX).await?.into_iter().map(fitting).collect())
+        Ok(self.remote_batch(call, hop, ops, room.len_max).await?.into_iter().map(fitting).collect())
     }
 
     async fn apply(
@@ -257,26 +256,31 @@ impl Service {
 }
 
 /// The memory for the values in a reply, and their total length. It comes out of the budget for requests.
-struct Room<'b>(&'b Budget, Mutex<(Share, u64)>);
+struct Room<'b> {
+    budget: &'b Budget,
+    taken: Mutex<(Share, u64)>,
+    len_max: u64,
+}
 
 impl Room<'_> {
-    fn new(budget: &Budget) -> Room<'_> {
-        Room(budget, Mutex::default())
+    fn new(service: &Service) -> Room<'_> {
+        let len_max = REPLY_LEN_MAX.max(service.node.value_len_max());
+        Room { budget: &service.requests, taken: Mutex::default(), len_max }
     }
 
     fn take(&self, bytes: usize) -> Result<()> {
-        let (share, len) = &mut *self.1.lock();
+        let (share, len) = &mut *self.taken.lock();
         *len += bytes as u64;
-        if *len > REPLY_LEN_MAX {
-            let what = format!("the values in the reply exceed the limit of a batch, max={REPLY_LEN_MAX}");
+        if *len > self.len_max {
+            let what = format!("the values in the reply exceed the limit of a batch, max={}", self.len_max);
             return Err(Error::new(Code::ValueTooLarge, what));
         }
         // Each value is in memory twice: by itself, and in the encoded reply.
-        if self.0.extend(share, 2 * *len) { Ok(()) } else { Err(Error::no_room()) }
+        if self.budget.extend(share, 2 * *len) { Ok(()) } else { Err(Error::no_room()) }
     }
 
     fn with(self, results: Vec<Result<Outcome>>) -> Outcomes {
-        let (share, len) = self.1.into_inner();
+        let (share, len) = self.taken.into_inner();
         Outcomes { results, len: len as usize, share }
     }
 }

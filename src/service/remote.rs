@@ -23,7 +23,7 @@ use crate::{
     name::header::{ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, POSSIBLY_STALE, SEQ, STALENESS_MS},
     node::{
         Condition, Expiry, Level, Put,
-        error::{Code, Error, Result},
+        error::{Code, Error, KEY_SETTING, Result},
         level_name,
         store::page::Paging,
         text::{decode64, encode64},
@@ -174,8 +174,9 @@ impl Service {
         }
         let mut request = Request::new(Body::from(body));
         // Only a key that is too long can make the URI invalid: nothing has limited its length yet.
-        *request.uri_mut() =
-            target.parse().map_err(|_| Error::new(Code::KeyTooLarge, "the key is too long"))?;
+        *request.uri_mut() = target
+            .parse()
+            .map_err(|_| Error::new(Code::KeyTooLarge, format!("the key is too long, {KEY_SETTING}")))?;
         (*request.method_mut(), *request.headers_mut()) = (method, call.headers.clone());
         request.headers_mut().remove(header::CONTENT_LENGTH);
         let levels = [

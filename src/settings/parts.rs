@@ -43,6 +43,8 @@ pub(crate) struct RedisServer {
     pub plain_port: Option<u16>,
     pub pidfile: Option<PathBuf>,
     pub files: RedisFiles,
+    /// `proto-max-bulk-len`, brought into the range of `--max-value-size`.
+    pub bulk_len: Option<u64>,
 }
 
 /// Where a Redis with these settings keeps its data.

@@ -14,6 +14,7 @@ use crate::{
     node::{
         Codec, Fsync,
         error::{Error, Result},
+        size_limits::{KEY_SIZE, VALUE_SIZE},
     },
     placement::zone_policy::parse_zone,
     replica_set::timing::Timing,
@@ -231,6 +232,14 @@ pub(super) fn parse_memory_limit(text: &str) -> Result<usize> {
     let size =
         usize::try_from(units::parse_bytes(text)?).ok().filter(|size| (1 << 20..=1 << 40).contains(size));
     size.ok_or_else(|| Error::invalid(format!("this limit is from 1MiB to 1TiB, got={text:?}")))
+}
+
+pub(super) fn parse_key_size(text: &str) -> Result<u64> {
+    KEY_SIZE.check(units::parse_bytes(text)?)
+}
+
+pub(super) fn parse_value_size(text: &str) -> Result<u64> {
+    VALUE_SIZE.check(units::parse_bytes(text)?)
 }
 
 pub(super) fn parse_letters(text: &str) -> Result<String> {

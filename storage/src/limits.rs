@@ -4,6 +4,8 @@
 pub const KEY_LEN_MAX: usize = 16 * 1024;
 /// The longest value in bytes.
 pub const VALUE_LEN_MAX: usize = 512 << 20;
+/// The fixed margins of memory and disk allow for entries up to this size: a value of the default maximum, with its key.
+pub(crate) const USUAL_ENTRY_BYTES_MAX: u64 = 17 << 20;
 /// The longest content type in bytes.
 pub const CONTENT_TYPE_LEN_MAX: usize = 255;
 /// The longest configuration of a data set in bytes. The MANIFEST holds it too.

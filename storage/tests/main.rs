@@ -14,6 +14,7 @@ mod follow;
 mod found;
 mod golden;
 mod lab;
+mod long_values;
 mod member;
 mod migration;
 mod mount_point;

@@ -67,13 +67,14 @@ fn a_read_with_a_huge_reply_is_refused_with_the_maximum() {
 
 #[test]
 fn a_key_that_cannot_be_stored_stops_the_load_only_if_it_still_exists() {
-    let long = "k".repeat(5000);
+    let long = "k".repeat(20_000);
     let gone = format!("SET '' 1; INCR ''; RENAME '' a; MSET {long} 1 b ''; DEL {long}; SET '' 1 PXAT 1000");
     let node = start(&site(&[(AOF, &commands(&gone))]), LOAD);
     assert_eq!((node.get("a").unwrap(), node.get("b").unwrap()), (b"2".to_vec(), vec![]));
     assert_eq!(node.say("KEYS *emberkeep*"), node.say("KEYS none"));
     refused(&site(&[(AOF, &commands("SELECT 3; SET '' 1"))]), LOAD).is(5, &["database 3 has the empty key"]);
-    refused(&site(&[(AOF, &commands(&format!("SADD {long} 1")))]), LOAD).is(5, &["len=5000 max=4096"]);
+    refused(&site(&[(AOF, &commands(&format!("SADD {long} 1")))]), LOAD)
+        .is(5, &["len=20000 max=16384 setting=--max-key-size"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod moment;
 mod reload;
 mod renames;
 mod saves;
+mod sizes;
 
 use std::fs;
 

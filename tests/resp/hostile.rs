@@ -42,7 +42,7 @@ fn bytes_that_are_no_request_get_one_error_and_the_end() {
         (b"*1\r\n$-1\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
         (
             b"*1\r\n$999999999999\r\n",
-            "-ERR Protocol error: invalid bulk length, len=999999999999 max=16842752\r\n",
+            "-ERR Protocol error: invalid bulk length, len=999999999999 max=16842752 setting=--max-value-size\r\n",
         ),
         (b"SET k \"open\r\n", "-ERR Protocol error: unbalanced quotes in request\r\n"),
         (

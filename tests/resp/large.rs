@@ -137,7 +137,7 @@ fn a_million_arguments_are_taken_and_each_refusal_names_its_limit() {
         client.say("SETRANGE k 16777216 x"),
         client.run(&[&b"RESTORE"[..], b"k", b"0", &dump]),
     ] {
-        assert!(reply.text().ends_with("max=16777216"), "{reply}");
+        assert!(reply.text().ends_with("max=16777216 setting=--max-value-size"), "{reply}");
     }
     client.send("*9000000\r\n");
     assert!(client.next().text().ends_with("max=8388608"));

@@ -255,7 +255,7 @@ fn a_write_beyond_a_limit_names_it_and_changes_nothing() {
         [request(&["MULTI"]), request(&["RPUSH", "l", "a"]), request(&["RPUSH", "l", &too_long])].concat(),
     );
     (0..3).for_each(|_| assert!(!client.next().is_error()));
-    assert!(client.say("EXEC").to_string().ends_with("len=16777217 max=16777216"));
+    assert!(client.say("EXEC").to_string().ends_with("len=16777217 max=16777216 setting=--max-value-size"));
     client.send(request(&["SADD", "s", &too_long[..1 << 20]]));
     assert_eq!(client.next().int(), 1);
     assert!(

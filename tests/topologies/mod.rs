@@ -13,6 +13,7 @@ mod formats;
 mod moving;
 mod readers;
 mod scale;
+mod sizes;
 mod snapshots;
 
 use std::{

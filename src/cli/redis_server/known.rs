@@ -14,7 +14,7 @@ const WITHOUT_EFFECT: &str = "\
     list-max-* locale-collate log-format log-timestamp-format lookahead lua-* masterauth masteruser max-new-* \
     maxmemory-clients maxmemory-eviction-tenacity maxmemory-samples min-*-max-lag mptcp no-appendfsync-on-rewrite \
     oom-score-adj* prefetch-batch-max-size primaryauth primaryuser proc-title-template propagation-error-behavior \
-    proto-max-bulk-len rdb-* rdbchecksum rdbcompression rdma-* repl-* replica-* sanitize-dump-payload set-max-* set-proc-title \
+    rdb-* rdbchecksum rdbcompression rdma-* repl-* replica-* sanitize-dump-payload set-max-* set-proc-title \
     shutdown-* slave-* slot-migration-* slowlog-entry-* stop-writes-on-bgsave-error stream-* syslog-* tcp-backlog \
     tcp-keepalive tls-auto-reload-interval tls-client-* tls-cluster tls-dh-params-file tls-prefer-server-ciphers \
     tls-replication tls-session-* tracking-table-max-keys vset-* zset-max-*";

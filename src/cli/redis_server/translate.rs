@@ -22,6 +22,7 @@ use crate::{
     node::{
         DATABASES,
         error::{Error, Result},
+        size_limits::VALUE_SIZE,
         users::hex_hash,
     },
     resp::{DumpFile, Number, ReadBy, RedisConf, define_user},
@@ -92,6 +93,7 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
         plain_port: tls_port.and(plain_port),
         pidfile: directives.path("pidfile")?,
         files,
+        bulk_len: bulk_len(directives)?.map(|bytes| bytes.clamp(VALUE_SIZE.default, VALUE_SIZE.max)),
     });
     let supervisor = directives
         .last("supervised")
@@ -119,6 +121,13 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     })
 }
 
+fn bulk_len(directives: &Directives) -> Result<Option<u64>> {
+    let Some(directive) = directives.last("proto-max-bulk-len") else { return Ok(None) };
+    parse_redis_bytes(directive.text()?)
+        .map(Some)
+        .ok_or_else(|| directive.refuse("it takes a size, such as 64mb"))
+}
+
 fn warnings(directives: &Directives) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     if directives.number::<NonZeroU32>("databases")?.is_some_and(|count| count.get() != u32::from(DATABASES))
@@ -133,6 +142,9 @@ fn warnings(directives: &Directives) -> Result<Vec<String>> {
             "maxmemory-policy: this server evicts by LRU in place of LRM, so a read counts as a use too"
                 .to_owned(),
         );
+    }
+    if bulk_len(directives)?.is_some_and(|bytes| VALUE_SIZE.check(bytes).is_err()) {
+        warnings.push("proto-max-bulk-len: this server takes the nearest size from 16mb to 64mb".to_owned());
     }
     let mut letters = directives.text("notify-keyspace-events")?.unwrap_or_default().to_owned();
     letters.retain(|letter| UNPUBLISHED.contains(letter));

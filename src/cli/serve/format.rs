@@ -16,13 +16,14 @@ use crate::{
 };
 
 /// Marks a new data set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no
-/// upgrade. The other members follow the founder. A set that `joins` a cluster takes later versions from there.
+/// upgrade. The other members follow the founder. A set that `joins` a cluster takes later versions from there. Returns whether the
+/// data set is new.
 pub(super) fn begin(
     node: &Node,
     seat: Option<&Start>,
     (wanted, joins): (u16, bool),
     key: Option<&PeerKey>,
-) -> Result<()> {
+) -> Result<bool> {
     let version = match seat {
         None if !joins
             && node.role() == Role::Primary
@@ -42,7 +43,7 @@ pub(super) fn begin(
             let wanted = if joins { wanted.min(FORMAT_COLLECTIONS) } else { wanted };
             answers.into_iter().map(|max| max.unwrap_or(1)).fold(wanted, u16::min)
         }
-        _ => return Ok(()),
+        _ => return Ok(false),
     };
-    node.engine().upgrade_format_to(version).map_err(Error::from_engine)
+    node.engine().upgrade_format_to(version).map(|()| true).map_err(Error::from_engine)
 }

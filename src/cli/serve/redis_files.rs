@@ -29,6 +29,7 @@ use crate::{
         Fsync, Node, Opening, Role,
         error::{Code, Error, Result},
         import_mode::ImportState,
+        key_rules::{KeyRules, RulesChange},
         upgrade::FORMAT_ZONES,
     },
     resp::{Loader, RedisConf},
@@ -262,7 +263,11 @@ impl Load<'_> {
         settings.data_dir.push("unused");
         let components = Components::os().map_err(Error::from_engine)?;
         let trial = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ())?);
-        trial.engine().upgrade_format_to(FORMAT_ZONES).map_err(Error::from_engine)?;
+        let format = self.node.config().format_version().max(FORMAT_ZONES);
+        trial.engine().upgrade_format_to(format).map_err(Error::from_engine)?;
+        let KeyRules { max_key_bytes, max_value_bytes, .. } = self.node.live().key_rules();
+        let limits = RulesChange { max_key_bytes, max_value_bytes, ..RulesChange::default() };
+        self.runtime.block_on(trial.live().change_rules(limits, None))?;
         let filled = self.fill(files, &mut self.begin(&trial)?);
         filled.and(self.runtime.block_on(trial.close()))
     }

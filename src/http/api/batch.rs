@@ -79,8 +79,11 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response
     let database = Query::parse(request.uri().query(), &["db"])?.database()?;
     let (mut parts, body) = request.into_parts();
     let durability = headers::durability(&parts.headers)?;
-    let Received { bytes, share } =
-        app.bodies.read(&parts, body, body_len_max(&app.node), app.settings.body_deadline).await?;
+    let Received { bytes, share } = app
+        .bodies
+        .read(&parts, body, body_len_max(&app.node), app.settings.body_deadline)
+        .await
+        .map_err(Error::naming_value_limit)?;
     // The operations take the place of the body in the budget.
     let (Batch { ops: (count, ops) }, _share) =
         run_for(bytes.len(), move || Ok((object(&bytes)?, share))).await?;

@@ -100,7 +100,11 @@ pub(crate) async fn set_by_body(State(app): Shared, request: Request) -> Result<
     Query::parse(request.uri().query(), &[])?;
     let (parts, body) = request.into_parts();
     let limit = body_len_max(&app.node);
-    let received = app.bodies.read(&parts, body, limit, app.settings.body_deadline).await?;
+    let received = app
+        .bodies
+        .read(&parts, body, limit, app.settings.body_deadline)
+        .await
+        .map_err(Error::naming_value_limit)?;
     // Holds its share of the budget until it is parsed, also if the client has gone.
     let set = run_for(received.bytes.len(), move || parse_set(received.as_ref())).await?;
     check_key(&parts.extensions, 0, &set.key)?;

@@ -86,7 +86,11 @@ async fn store(app: &App, named: &Named, expiry: Expiry, parts: &Parts, body: Bo
     refuse_partial(request)?;
     app.node.check(&put)?;
     let within = app.settings.body_deadline;
-    let received = app.bodies.read(parts, body, app.node.value_len_max(), within).await?;
+    let received = app
+        .bodies
+        .read(parts, body, app.node.value_len_max(), within)
+        .await
+        .map_err(Error::naming_value_limit)?;
     Ok(app.node.put_in(named.database, &Put { value: received.bytes.clone(), ..put }).await?)
 }
 

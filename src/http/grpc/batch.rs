@@ -31,7 +31,7 @@ use crate::{
 
 pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
     let len_max = body_len_max(&app.node);
-    let (call, message) = read(&app, request, len_max).await?;
+    let (call, message) = read(&app, request, len_max).await.map_err(Error::naming_value_limit)?;
     let BatchRequest { operations, durability, consistency, database } =
         run_for(message.len(), move || decode(message)).await?;
     let call = with_options(call, database, durability, consistency)?;
@@ -43,7 +43,8 @@ pub(super) async fn batch(app: Arc<App>, request: Request) -> Result<Response> {
         return Err(Error::new(
             Code::ValueTooLarge,
             format!("the batch is too long in base64, max={len_max}"),
-        ));
+        )
+        .naming_value_limit());
     }
     let ops: Vec<_> = operations.into_iter().map(op_of).collect();
     let Outcomes { results, share, .. } = app.service.batch(&call, &ops).await?;

@@ -68,7 +68,8 @@ fn reply_with(Found { value, len, version, content_type, expires_at, staleness }
 }
 
 pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
-    let (call, message) = read(&app, request, app.node.value_len_max() + SHORT_MAX).await?;
+    let (call, message) =
+        read(&app, request, app.node.value_len_max() + SHORT_MAX).await.map_err(Error::naming_value_limit)?;
     let PutRequest { key, value, content_type, lifetime, condition, durability, consistency, database } =
         decode(message)?;
     let call = with_options(call, database, durability, consistency)?;

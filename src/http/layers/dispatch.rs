@@ -175,7 +175,7 @@ async fn anywhere(
             && cx.kind.changes_state()
         {
             // The length is only the client's claim.
-            let len = request.body().size_hint().lower().min(app.node.settings().max_value_bytes as u64);
+            let len = request.body().size_hint().lower().min(app.node.value_len_max());
             service.wait_for_turn(key, len as usize).await?;
         }
         let route = service.route_current(cx, &target, request.headers()).await?;
@@ -229,8 +229,12 @@ async fn copy_of(app: &App, request: &mut Request) -> Result<Option<(Parts, Byte
 /// Reads the body, and puts it back. Returns a copy of the request.
 async fn buffer(app: &App, request: &mut Request, limit: u64) -> Result<(Parts, Bytes)> {
     let (mut parts, body) = std::mem::take(request).into_parts();
-    let body =
-        app.bodies.read(&parts, body, limit, app.settings.body_deadline).await?.again(&mut parts.extensions);
+    let body = app
+        .bodies
+        .read(&parts, body, limit, app.settings.body_deadline)
+        .await
+        .map_err(Error::naming_value_limit)?
+        .again(&mut parts.extensions);
     *request = Request::from_parts(parts.clone(), Body::from(body.clone()));
     Ok((parts, body))
 }

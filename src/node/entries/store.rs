@@ -112,7 +112,7 @@ impl Node {
 
     /// The longest value in bytes.
     pub fn value_len_max(&self) -> u64 {
-        self.settings().max_value_bytes as u64
+        self.engine.max_value_bytes() as u64
     }
 
     /// Refuses a write that [`Node::put`] would refuse for any value, so that a protocol can check it before it receives the

@@ -92,12 +92,17 @@ struct Recent {
     is_read: bool,
 }
 
+/// A long message counts as half of the limit. Otherwise the next one would displace it before the other nodes have read it.
+fn charge(message: &Message) -> usize {
+    message.len().min(KEPT_BYTES_MAX / 2)
+}
+
 impl Recent {
     fn trim(&mut self, now: Instant) {
         while let Some((message, _, at)) = self.kept.front()
-            && (now - *at > KEPT_FOR || self.bytes > KEPT_BYTES_MAX && self.kept.len() > 1)
+            && (now - *at > KEPT_FOR || self.bytes > KEPT_BYTES_MAX)
         {
-            self.bytes -= message.len();
+            self.bytes -= charge(message);
             self.kept.pop_front();
         }
     }
@@ -121,7 +126,7 @@ impl Messages {
         recent.end += 1;
         if recent.is_read {
             let now = Instant::now();
-            recent.bytes += message.len();
+            recent.bytes += charge(&message);
             recent.kept.push_back((message, is_own, now));
             recent.trim(now);
             drop(recent);
@@ -196,6 +201,17 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_above_the_limit_is_not_displaced_by_the_next_short_one() {
+        let messages = Messages::default();
+        messages.keep();
+        for len in [KEPT_BYTES_MAX + 1, 1] {
+            let (payload, barrier) = (vec![0; len].into(), AckBarrier::default());
+            messages.publish(Message { audience: Audience::Set, channel: [].into(), payload, barrier }, true);
+        }
+        assert_eq!(messages.recent.lock().kept.len(), 2);
+    }
 
     #[test]
     fn a_reader_continues_until_its_next_message_is_dropped() {

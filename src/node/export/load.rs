@@ -8,7 +8,7 @@ use emberkeep_storage::{
 use super::{Item, Loaded, Part, Record};
 use crate::node::{
     DATABASES,
-    error::{Code, Error, Result},
+    error::{Code, Error, Result, VALUE_SETTING},
 };
 
 /// Checks that the engine would accept the item.
@@ -21,12 +21,12 @@ pub(super) fn verify(engine: &Engine, item: &Item<'_>) -> Result<(), String> {
         return Err(format!("a database must be from 0 to {}, got={database}", DATABASES - 1));
     }
     if let Item::Part(part) = item
-        && let (len, max) = (part.elements.longest(), engine.settings().max_value_bytes)
+        && let (len, max) = (part.elements.longest(), engine.max_value_bytes())
         && len > max
     {
-        return Err(format!("an element is too large, len={len} max={max}"));
+        return Err(format!("an element is too large, len={len} max={max} {VALUE_SETTING}"));
     }
-    engine.check_write(key, &write).map_err(|error| error.to_string())
+    engine.check_write(key, &write).map_err(|error| Error::from_engine(error).to_string())
 }
 
 fn write_of<'a>(record: &'a Record<'_>) -> Write<'a> {

@@ -194,8 +194,7 @@ impl Exports {
         let dir = self.dir();
         check_kind(&*self.vfs, &dir, name)?;
         let path = dir.join(&name.name);
-        let settings = engine.settings();
-        let len_max = record_len_max(settings.max_key_bytes, settings.max_value_bytes);
+        let len_max = record_len_max(engine.max_key_bytes(), engine.max_value_bytes());
         let read = |visit: &mut Visit<'_>| -> Result<()> {
             let mut source = file::open(&*self.vfs, &path).map_err(|e| failed("open", &path, e))?;
             read_items(name.format, &mut source, len_max, visit)

@@ -165,6 +165,11 @@ impl Log {
         self.kept().bytes
     }
 
+    /// Bytes of the longest entry that is kept in memory.
+    pub(super) fn longest_bytes(&self) -> u64 {
+        self.kept().entries.iter().map(memory_of).max().unwrap_or(0)
+    }
+
     /// The index up to which entries must be purged to keep at most this many bytes. `None` if nothing must.
     pub fn index_before(&self, bytes: u64) -> Option<u64> {
         let kept = self.kept();

@@ -10,7 +10,9 @@ use super::{
 };
 use crate::{
     node::{
-        DEADLINE_MAX, DataType, Element, Entry, Expiry, Moment, UnixMillis, error::Error, export::Elements,
+        DEADLINE_MAX, DataType, Element, Entry, Expiry, Moment, UnixMillis,
+        error::{Error, VALUE_SETTING},
+        export::Elements,
     },
     rdb::{
         STRING,
@@ -138,7 +140,9 @@ fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     let ttl = u64::try_from(ttl).map_err(|_| Fail::text("ERR Invalid TTL value, must be >= 0"))?;
     let (len_max, total_max) = (keys.value_len_max(), keys.reply_len_max());
     let value = decode(&args[3], len_max, total_max).map_err(|why| match why {
-        TOO_LARGE => Fail::Text(format!("{why}, max={total_max} element_max={len_max}").into()),
+        TOO_LARGE => {
+            Fail::Text(format!("{why}, max={total_max} element_max={len_max} {VALUE_SETTING}").into())
+        }
         why => Fail::text(why),
     })?;
     let now = if absolute { 0 } else { keys.now().0 };

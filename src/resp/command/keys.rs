@@ -140,7 +140,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The longest value, and the longest element.
     pub fn value_len_max(&self) -> usize {
-        self.shared.node.settings().max_value_bytes
+        self.shared.node.engine().max_value_bytes()
     }
 
     /// The longest reply to one command.

@@ -83,9 +83,10 @@ pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
         tracked.is_exception |= is_client(["CACHING", "YES"]);
     }
     queue.bytes += args.bytes() + 16 * args.len().max(4);
-    if queue.bytes > QUEUE_BYTES_MAX {
+    let max = QUEUE_BYTES_MAX.max(control.shared.node.engine().max_transaction_bytes());
+    if queue.bytes > max {
         queue.abort();
-        return Err(Fail::Text(format!("ERR the transaction is too long, max={QUEUE_BYTES_MAX}").into()));
+        return Err(Fail::Text(format!("ERR the transaction is too long, max={max}").into()));
     }
     if !queue.is_broken {
         if !control.shared.requests.extend(&mut queue.share, queue.bytes as u64) {

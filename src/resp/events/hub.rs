@@ -66,19 +66,25 @@ impl Push {
 pub struct Inbox {
     receiver: UnboundedReceiver<Push>,
     waiting: Arc<AtomicUsize>,
+    bytes_max: usize,
+}
+
+/// The part of a mailbox that a message takes. One long message does not make a subscriber slow, so it takes half at most.
+fn charge(push: &Push, bytes_max: usize) -> usize {
+    push.len().min(bytes_max.div_ceil(2))
 }
 
 impl Inbox {
     pub async fn next(&mut self) -> Option<Push> {
         let push = self.receiver.recv().await?;
-        self.waiting.fetch_sub(push.len(), Ordering::Relaxed);
+        self.waiting.fetch_sub(charge(&push, self.bytes_max), Ordering::Relaxed);
         Some(push)
     }
 
     /// The next message, if it has already arrived.
     pub fn try_next(&mut self) -> Option<Push> {
         let push = self.receiver.try_recv().ok()?;
-        self.waiting.fetch_sub(push.len(), Ordering::Relaxed);
+        self.waiting.fetch_sub(charge(&push, self.bytes_max), Ordering::Relaxed);
         Some(push)
     }
 }
@@ -101,7 +107,7 @@ impl Mailbox {
         let waiting = Arc::new(AtomicUsize::new(0));
         (
             Mailbox { sender, waiting: waiting.clone(), bytes_max, client, only: None },
-            Inbox { receiver, waiting },
+            Inbox { receiver, waiting, bytes_max },
         )
     }
 
@@ -111,7 +117,7 @@ impl Mailbox {
     }
 
     pub fn send(&self, push: Push) {
-        let len = push.len();
+        let len = charge(&push, self.bytes_max);
         if self.waiting.fetch_add(len, Ordering::Relaxed) + len > self.bytes_max {
             if !self.client.is_killed() {
                 tracing::warn!(peer = %self.client.peer, max = self.bytes_max, "a subscriber is disconnected: it reads too slowly");

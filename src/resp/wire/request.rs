@@ -9,6 +9,8 @@
 
 use std::fmt;
 
+use crate::node::error::VALUE_SETTING;
+
 /// The most arguments of a request. Their ranges take 128 MiB of the memory for requests.
 const ARGS_MAX: i64 = 1 << 23;
 /// The number of argument ranges that a connection keeps memory for: 1 KiB.
@@ -167,6 +169,10 @@ impl Parser {
         }
     }
 
+    pub(crate) fn set_arg_len_max(&mut self, arg_len_max: usize) {
+        self.arg_len_max = arg_len_max;
+    }
+
     /// Returns the length of the request at the start of `buf`. `None`: more bytes are needed, and the next call must pass the
     /// same bytes with the new ones after them. A request may have no arguments; callers skip it.
     ///
@@ -292,7 +298,10 @@ impl Parser {
         let len = len.and_then(|len| usize::try_from(len).ok());
         let len = len.ok_or_else(|| protocol("invalid bulk length"))?;
         if len > self.arg_len_max {
-            return Err(protocol(format!("invalid bulk length, len={len} max={}", self.arg_len_max)));
+            return Err(protocol(format!(
+                "invalid bulk length, len={len} max={} {VALUE_SETTING}",
+                self.arg_len_max
+            )));
         }
         self.announced = from + len + 2;
         match buf.get(from + len..from + len + 2) {
@@ -572,7 +581,10 @@ mod tests {
             (b"*2147483648\r\n", "Protocol error: invalid multibulk length"),
             (b"*1\n", "Protocol error: invalid multibulk length"),
             (b"*1\r\n$-1\r\n", "Protocol error: invalid bulk length"),
-            (b"*1\r\n$1001\r\n", "Protocol error: invalid bulk length, len=1001 max=1000"),
+            (
+                b"*1\r\n$1001\r\n",
+                "Protocol error: invalid bulk length, len=1001 max=1000 setting=--max-value-size",
+            ),
             (b"*1\r\n$99999999999999999999\r\n", "Protocol error: invalid bulk length"),
             (b"*1\r\n$1\r\nabc", "Protocol error: an argument must end with CR LF"),
             (b"*000000000000000000000000000000001", "Protocol error: too big mbulk count string"),

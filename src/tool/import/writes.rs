@@ -13,14 +13,12 @@ use super::{
     name::format_name,
 };
 use crate::{
-    node::{DATABASES, export::Part},
+    node::{DATABASES, error::VALUE_SETTING, export::Part, size_limits::VALUE_SIZE_MAX},
     rdb,
 };
 
-/// The longest value of a server.
-const VALUE_LEN_MAX: u64 = 16 << 20;
 /// The longest command. No transaction writes more.
-const COMMAND_LEN_MAX: usize = 64 << 20;
+const COMMAND_LEN_MAX: usize = 2 * VALUE_SIZE_MAX as usize + (1 << 20);
 /// The most words of a request to a server.
 const WORDS_MAX: usize = 1 << 23;
 /// A batch holds all locks of its set, so it ends at this many writes or bytes …
@@ -197,7 +195,7 @@ pub(crate) struct Dump<R> {
 impl<R: Read> Dump<R> {
     pub fn new(input: R) -> io::Result<Dump<R>> {
         let mut reader = rdb::Reader::new(input)?;
-        reader.limit_values(VALUE_LEN_MAX);
+        reader.limit_values(VALUE_SIZE_MAX);
         reader.read_collections();
         reader.read_as_base();
         Ok(Dump { reader, open: None, offset: 0, keys: 0 })
@@ -251,7 +249,9 @@ impl<R: Read> Dump<R> {
                 add(*db, &[b"ELEMENTS", key, elements.data_type().as_str().as_bytes(), elements.bytes()])
             }
             Value::TooLong(len) => {
-                return refused(format!("has too long a value, len={len} max={VALUE_LEN_MAX}"));
+                return refused(format!(
+                    "has too long a value, len={len} max={VALUE_SIZE_MAX} {VALUE_SETTING}"
+                ));
             }
             Value::Other(kind) => return refused(format!("has a type that cannot be stored, type={kind}")),
         }

@@ -207,7 +207,7 @@ impl Core {
     }
 
     pub(super) fn check_key(&self, key: Key<'_>) -> Result<()> {
-        let max = self.settings.max_key_bytes;
+        let max = self.config.sizes.key(&self.settings);
         match key.bytes.len() {
             0 => Err(Error::new(ErrorKind::EmptyKey, "the key is empty, it needs at least one byte")),
             len if len > max => {
@@ -218,9 +218,19 @@ impl Core {
         }
     }
 
+    #[inline]
+    pub(super) fn max_value_bytes(&self) -> usize {
+        self.config.sizes.value(&self.settings)
+    }
+
+    #[inline]
+    pub(super) fn max_transaction_bytes(&self) -> usize {
+        self.config.sizes.transaction(&self.settings)
+    }
+
     /// Refuses a string, or a name or value in a collection, of this length.
     pub(super) fn check_value_len(&self, len: usize) -> Result<()> {
-        self.check_len("value", len, self.settings.max_value_bytes)
+        self.check_len("value", len, self.max_value_bytes())
     }
 
     pub(super) fn check_len(&self, what: &str, len: usize, max: usize) -> Result<()> {

@@ -64,7 +64,7 @@ impl Engine {
         let core = &self.core;
         let budget = core.index.budget();
         let resident = budget.tier.as_ref().map_or(budget.used().bytes, |tier| tier.used().resident);
-        let kept = Arc::new(Kept::new((resident / KEPT_PART).max(KEPT_BYTES_MIN)));
+        let kept = Arc::new(Kept::new((resident / KEPT_PART).max(KEPT_BYTES_MIN) + budget.oversize()));
         // A follower takes the configuration of a batch, and so its new slots, before it applies the frames.
         let _following = core.lock_following();
         let mut stripes = core.index.lock_all();

@@ -212,7 +212,7 @@ impl Engine {
 impl Core {
     /// Refuses to load this many bytes for one transaction.
     pub(super) fn check_pinned(&self, bytes: usize) -> Result<()> {
-        match PINNED_BYTES_MAX.max(2 * self.settings.max_value_bytes) {
+        match PINNED_BYTES_MAX.max(2 * self.max_value_bytes()) {
             max if bytes > max => Err(Error::new(
                 ErrorKind::TooLarge,
                 format!("the request needs too many values of the tier at once, bytes={bytes} max={max}"),

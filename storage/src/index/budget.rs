@@ -14,6 +14,7 @@ use crate::{
         blob::Blob,
         residency::{Residency, TierBudget, shift},
     },
+    limits::USUAL_ENTRY_BYTES_MAX,
     sync::{AtomicU64, Ordering},
 };
 
@@ -31,6 +32,8 @@ const RESERVE_PART: u64 = 32;
 /// A small cache gets this much for them, up to a quarter of its limit.
 const RESERVE_BYTES_MIN: u64 = 4 << 20;
 const RESERVE_ITEMS_MIN: u64 = 4096;
+/// Caps [`Budget::oversize`], because a collection of any size arrives at once when it is renamed.
+const OVERSIZE_MAX: u64 = 128 << 20;
 /// Means that there is no limit.
 const NO_LIMIT: u64 = u64::MAX;
 
@@ -47,6 +50,8 @@ pub(crate) struct Budget {
     pub(crate) seconds: std::sync::atomic::AtomicU32,
     /// The lowest bytes and items that consumers have found in a full cache since startup, or since a limit was lowered.
     lowest: [AtomicU64; 2],
+    /// See [`Budget::oversize`]. The concurrency tests never change it.
+    oversize: std::sync::atomic::AtomicU64,
     /// The sums and the limit of the tier, if there is one.
     pub(crate) tier: Option<TierBudget>,
 }
@@ -94,6 +99,7 @@ impl Budget {
             max_items,
             max_bytes: AtomicU64::new(max_bytes.unwrap_or(NO_LIMIT)),
             lowest: [u64::MAX; 2].map(AtomicU64::new),
+            oversize: 0.into(),
             tier: None,
         }
     }
@@ -235,6 +241,14 @@ impl Budget {
         shift(&self.items, before.items, after.items);
         shift(&self.bytes, before.bytes, after.bytes);
         shift(&self.tombstone_bytes, before.tombstone_bytes, after.tombstone_bytes);
+        if after.bytes > before.bytes + USUAL_ENTRY_BYTES_MAX {
+            self.oversize.fetch_max((2 * (after.bytes - before.bytes)).min(OVERSIZE_MAX), Ordering::Relaxed);
+        }
+    }
+
+    /// The bytes to add to a fixed margin, so that it takes two of the largest entries since startup. Zero while all were of usual size.
+    pub(crate) fn oversize(&self) -> u64 {
+        self.oversize.load(Ordering::Relaxed)
     }
 }
 
@@ -254,6 +268,13 @@ mod tests {
         let budget = Budget::new(max_items, max_bytes);
         budget.change(Usage::default(), usage);
         budget
+    }
+
+    #[test]
+    fn margins_grow_only_after_an_unusually_large_entry() {
+        let after =
+            |mib: u64| holding(None, None, Usage { bytes: mib << 20, ..Usage::default() }).oversize() >> 20;
+        assert_eq!([16, 20, 64, 1000].map(after), [0, 40, 128, 128]);
     }
 
     #[test]

@@ -40,7 +40,10 @@ impl Index {
     pub(crate) fn is_above(&self, mark: Mark) -> bool {
         self.tier().is_some_and(|(tier, budget)| {
             let used = budget.used();
-            tier.pressure.is_above(mark, used.resident, used.unspillable)
+            // These marks must take the last admitted values, however long they are.
+            let margin =
+                if matches!(mark, Mark::FullFollower | Mark::Startup) { self.budget.oversize() } else { 0 };
+            tier.pressure.is_above(mark, used.resident.saturating_sub(margin), used.unspillable)
         })
     }
 

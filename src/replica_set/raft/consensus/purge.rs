@@ -42,13 +42,15 @@ impl Consensus {
         }
         let Some(covered) = self.raft.metrics().borrow_watched().snapshot else { return Ok(()) };
         let mut upto = upto.min(covered.index);
+        // A follower that still receives two long values must not have to copy the data.
+        let extra = (2 * self.log.longest_bytes()).saturating_sub(LAG_BYTES_AFTER);
         for member in self.progress().into_values().filter(|member| member.answers) {
             let needless = match member.behind {
-                Some((_, lag)) if lag.bytes > LAG_BYTES_MAX => continue,
+                Some((_, lag)) if lag.bytes > LAG_BYTES_MAX + extra => continue,
                 Some(_) => member.index,
                 // A member that copies needs the entries written meanwhile, or it would have to copy again.
-                None if self.log.bytes() <= LAG_BYTES_MAX => None,
-                None => self.log.index_before(LAG_BYTES_AFTER),
+                None if self.log.bytes() <= LAG_BYTES_MAX + extra => None,
+                None => self.log.index_before(LAG_BYTES_AFTER + extra),
             };
             let Some(needless) = needless else { return Ok(()) };
             upto = upto.min(needless);

@@ -46,6 +46,8 @@ impl Connection {
     /// Runs commands until there is a reason to stop.
     pub(super) fn batch(&mut self) -> Pause {
         buffers::lend_for_replies(&mut self.outbox.replies);
+        // The limit may have risen since this client connected.
+        self.parser.set_arg_len_max(self.shared.node.engine().max_value_bytes() + super::ARG_SLACK);
         let mut at = 0;
         let mut commands = 0;
         let (mut ahead, mut ends_at) = (0, Duration::MAX);

@@ -72,8 +72,11 @@ impl Core {
 
     fn expire_keys(&self, number: usize) -> Result<Backlog> {
         let bytes_max = portion_bytes(&self.settings);
+        // A key that is longer than a portion is removed alone.
+        let alone = self.config.sizes.key_ceiling(&self.settings) + 2 * REMOVAL_KEY_OVERHEAD;
+        let log_bytes = (2 * frame::disk_len(bytes_max)).max(frame::disk_len(alone));
         // Removing what has expired frees space, as a delete does.
-        let mut permit = self.wal.admit(0, 2 * frame::disk_len(bytes_max) as u64, Urgency::Delete)?;
+        let mut permit = self.wal.admit(0, log_bytes as u64, Urgency::Delete)?;
         let now = self.timeline.now();
         let mut stripe = self.index.lock(number);
         stripe.reap(self.committed());
@@ -115,7 +118,7 @@ pub(super) fn is_moving(stripe: &Stripe) -> bool {
     stripe.share.as_ref().is_some_and(|share| share.is_changing())
 }
 
-/// The longest payload of a removal of many keys. The longest key always fits.
+/// The longest payload of a removal of many keys. The longest key of the settings always fits.
 pub(crate) fn portion_bytes(settings: &Settings) -> usize {
     let part = settings.segment_bytes.min(settings.staging_bytes) / PORTION_PART;
     let one = settings.max_key_bytes + 2 * REMOVAL_KEY_OVERHEAD;

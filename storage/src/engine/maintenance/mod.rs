@@ -10,6 +10,7 @@ pub(super) mod disk_gauges;
 pub(super) mod eviction;
 pub(super) mod expiry;
 mod field_expiry;
+mod long_writes;
 pub(super) mod manifest;
 pub(super) mod pace;
 mod repair;

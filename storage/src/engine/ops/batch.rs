@@ -84,7 +84,7 @@ impl Core {
         // this batch.
         let need = need_max(self.index.budget(), ops, &blobs);
         self.check_resident(need)?;
-        self.check_peers(urgency_of(ops))?;
+        self.check_peers_for(bytes, urgency_of(ops))?;
         // A batch that adds nothing is accepted above the limit too: deletes make room.
         let is_full = || need != Need::default() && self.index.budget().lacks(need);
         let frame_max = frame::disk_len(bytes) as u64;
@@ -162,7 +162,7 @@ impl Core {
             bytes += op.key.bytes.len() + CONTENT_TYPE_LEN_MAX + OP_OVERHEAD_MAX;
             extra += frame::disk_len(op.key.bytes.len() + OP_OVERHEAD_MAX) as u64;
         }
-        let max = self.settings.max_value_bytes.max(1 << 20) * 4;
+        let max = (self.settings.max_value_bytes.max(1 << 20) * 4).max(self.max_transaction_bytes());
         if bytes > max {
             return Err(Error::invalid(format!("the batch is too long, bytes={bytes} max={max}")));
         }

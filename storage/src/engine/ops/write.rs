@@ -184,7 +184,7 @@ impl Core {
         let frame_max = frame_len_max(bytes as u64);
         for _ in 0..ROOM_ATTEMPTS {
             self.check_open()?;
-            self.check_peers(urgency)?;
+            self.check_peers_for(bytes, urgency)?;
             let now = self.timeline.now();
             let mut permit = self.wal.admit(frame_max, self.removal_allowance(), urgency)?.at_level(level);
             // Dropped after the lock is released: freeing a large value takes long.
@@ -209,7 +209,12 @@ impl Core {
                     self.check_fits(self.need_of(&stripe, blob, *deadline, None))?;
                     let may_be_hopeless =
                         need.bytes >= LARGE_NEED && (self.is_upgraded() || stripe.protected() > 0);
-                    if may_be_hopeless || !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed) {
+                    // The removal of a long expired key may have used up the permit.
+                    let is_long = key.bytes.len() > self.settings.max_key_bytes;
+                    if may_be_hopeless
+                        || is_long
+                        || !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed)
+                    {
                         drop(stripe);
                         drop(permit);
                         self.evict_elsewhere(own, need)?;

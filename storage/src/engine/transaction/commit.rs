@@ -224,7 +224,7 @@ impl Core {
 
     /// Reserves room in the log, for a caller that holds locks.
     fn admit_locked(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<Permit<'_>, Retry> {
-        self.check_peers(urgency)?;
+        self.check_peers_for(bytes, urgency)?;
         self.wal.try_admit(frame_len_max(bytes as u64), extra, urgency).map_err(|error| match error.kind() {
             ErrorKind::Overloaded | ErrorKind::DiskFull => Retry::Log { bytes, extra, urgency },
             _ => Retry::Never(error),

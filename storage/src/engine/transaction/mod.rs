@@ -59,7 +59,6 @@ use crate::{
     error::{Error, ErrorKind, Result},
     format::{collection::DataType, op::Key},
     index::blob::Blob,
-    limits::VALUE_LEN_MAX,
     lsn::Lsn,
     sync::catch_panic,
 };
@@ -256,8 +255,7 @@ impl Core {
 impl<'e> Transaction<'e> {
     #[inline]
     fn begin(core: &'e Core, wanted: &Wanted) -> Self {
-        let element_len_max = core.settings.max_value_bytes;
-        let bytes_max = (4 * element_len_max.max(1 << 20)).min(VALUE_LEN_MAX + (1 << 20));
+        let (element_len_max, bytes_max) = (core.max_value_bytes(), core.max_transaction_bytes());
         Transaction {
             core,
             locks: Locks::new(core, wanted),

@@ -165,8 +165,9 @@ impl Admission {
         // Each of the frames may begin a group, which begins with a Mark.
         let bytes = frame + extra + 2 * MARK_FRAME_LEN;
         let queued = self.reserved + queued;
-        // A frame that is larger than the whole buffer goes alone.
-        if queued > 0 && queued + bytes > self.staging_bytes {
+        // A long frame may overfill the buffer. It must not wait for an empty one, which a steady load never leaves.
+        let ahead_max = if frame > self.staging_bytes / 2 { self.staging_bytes / 4 } else { 0 };
+        if queued > ahead_max && queued + bytes > self.staging_bytes {
             return Err(overloaded("staging buffer"));
         }
         // Together with the small frames, it would fill more than half a segment.
@@ -383,4 +384,23 @@ fn shared_frame_max(capacity: u64) -> u64 {
 
 fn overloaded(what: &str) -> Error {
     Error::new(ErrorKind::Overloaded, format!("the log has no room at the moment, what={what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{Settings, SystemClock, halt::Halt, sim::disk::SimDisk};
+
+    #[test]
+    fn a_frame_that_is_longer_than_the_buffer_waits_only_for_a_backlog() {
+        let (disk, clock) = (Arc::new(SimDisk::new()), Arc::new(SystemClock));
+        let config = Config::new(&Settings::new("/data"), disk, clock, [0; 16], false, &Halt::default());
+        let mut admission = Admission::new(&config, SPARES, config.segment_bytes);
+        let mut admits = |frame, queued| admission.admit(frame, 0, Urgency::Write, queued, 60 << 20).is_ok();
+        assert!(!admits(20 << 20, 8 << 20));
+        assert!(admits(20 << 20, 100_000));
+        assert!(!admits(20 << 20, 0) && !admits(100, 0), "the buffer is full");
+    }
 }

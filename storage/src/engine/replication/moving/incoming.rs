@@ -193,7 +193,7 @@ impl Core {
         if put.type_tag != 0 {
             self.check_upgraded()?;
         }
-        self.check_len("value of another data set", len, self.settings.max_value_bytes)
+        self.check_len("value of another data set", len, self.max_value_bytes())
     }
 
     /// Applies ops in one frame, at most one for each key. Skips ops that change nothing. Returns the LSN, or zero if no
@@ -219,8 +219,8 @@ impl Core {
         self.check_resident(need)?;
         bases.wait(COLD_READ_TIMEOUT)?;
         let urgency = if need.bytes > 0 { Urgency::Write } else { Urgency::Delete };
-        self.check_peers(urgency)?;
         let frame_max = frame::disk_len(OP_OVERHEAD_MAX + ops.iter().map(op_len).sum::<usize>()) as u64;
+        self.check_peers_for(frame_max as usize, urgency)?;
         let is_full = || need.bytes > 0 && self.index.budget().lacks(need);
         let own = self.index.stripe_of(self.index.hash(first.key()));
         for _ in 0..ROOM_ATTEMPTS {
