@@ -74,12 +74,17 @@ pub(crate) fn threads() -> Option<u64> {
 
 /// CPU seconds of this process in user mode and in the kernel; `None` if the system does not report them.
 pub fn cpu_seconds() -> Option<(f64, f64)> {
-    cpu_seconds_of(&read(Path::new("/proc/self/stat"))?)
+    cpu_seconds_of(&read(Path::new("/proc/self/stat"))?, 14)
 }
 
-/// Fields 14 and 15, in hundredths of a second. The name in field 2 may contain blanks.
-fn cpu_seconds_of(stat: &str) -> Option<(f64, f64)> {
-    let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
+/// As [`cpu_seconds`], for the child processes that have ended.
+pub(crate) fn children_cpu_seconds() -> Option<(f64, f64)> {
+    cpu_seconds_of(&read(Path::new("/proc/self/stat"))?, 16)
+}
+
+/// The field `first` and the next one, in hundredths of a second. The name in field 2 may contain blanks.
+fn cpu_seconds_of(stat: &str, first: usize) -> Option<(f64, f64)> {
+    let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(first - 3);
     let mut seconds = || fields.next()?.parse::<u64>().ok().map(|ticks| ticks as f64 / 100.0);
     Some((seconds()?, seconds()?))
 }
@@ -214,8 +219,8 @@ mod tests {
     #[test]
     fn cpu_time_is_found_behind_a_name_with_blanks() {
         let stat = "42 (a b) c) S 1 42 42 0 -1 4194560 100 0 0 0 250 75 0 0 20 0 1 0 9 0 0";
-        assert_eq!(cpu_seconds_of(stat), Some((2.5, 0.75)));
-        assert_eq!(cpu_seconds_of("nonsense"), None);
+        assert_eq!(cpu_seconds_of(stat, 14), Some((2.5, 0.75)));
+        assert_eq!(cpu_seconds_of("nonsense", 14), None);
     }
 
     #[test]

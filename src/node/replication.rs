@@ -62,8 +62,8 @@ pub struct Replication {
     owed: AtomicU64,
     /// The replica set of the node that this one follows.
     alternatives: Mutex<Vec<Address>>,
-    /// The last primary of this node's replica set.
-    last_primary: Mutex<Option<u64>>,
+    /// The last primary of this node's replica set, and when it was last seen as that.
+    last_primary: Mutex<Option<(u64, Duration)>>,
     /// A new member of a replica set has not copied everything yet.
     is_incomplete: AtomicBool,
     /// When and why this node learned that another server takes writes for the same data.
@@ -132,6 +132,12 @@ impl ReplicaSet {
         self.silent.contains(&id) || view.broken.contains(&id) || view.copying.contains(&id)
     }
 
+    /// Whether clients should avoid the last primary: it is gone, or it cannot commit.
+    pub(crate) fn is_primary_down(&self, view: &SetView) -> bool {
+        self.primary.is_none()
+            || view.trouble.as_ref().is_some_and(|trouble| trouble.cause == view::Cause::Outage)
+    }
+
     /// The members, the primary first.
     pub fn nodes(&self) -> Vec<&Advertised> {
         let mut nodes: Vec<_> = self.members.iter().collect();
@@ -170,6 +176,11 @@ impl Replication {
     pub fn set_members(&self, set: ReplicaSet) {
         *self.set.write() = set;
         self.confirmed.send_replace(());
+    }
+
+    /// When [`ReplicatedLog::replica_set`] last found a primary. The Redis port calls that every second.
+    pub(crate) fn had_primary_at(&self) -> Option<Duration> {
+        self.last_primary.lock().map(|(_, at)| at)
     }
 
     pub(crate) fn set_removed(&self, is_removed: bool) {
@@ -298,8 +309,12 @@ impl ReplicatedLog {
             }),
         };
         let mut last = self.replication.last_primary.lock();
-        *last = primary.or(*last);
-        ReplicaSet { primary, last_primary: last.filter(|id| set.members.contains_key(id)), ..set }
+        *last = primary.map(|id| (id, self.storage.monotonic())).or(*last);
+        ReplicaSet {
+            primary,
+            last_primary: last.map(|(id, _)| id).filter(|id| set.members.contains_key(id)),
+            ..set
+        }
     }
 
     /// Whether this node was removed from its replica set.

@@ -49,7 +49,7 @@ mod wire;
 pub(crate) use self::{
     acl::user_rules::define_user,
     command::{admin::numbers::Number, renaming::rename_command},
-    conn::{serve_loading_on, serve_sentinel, serve_with},
+    conn::{EarlyClient, LoadState, serve_loading_on, serve_sentinel, serve_with},
     dump::ReadBy,
     dump_file::DumpFile,
     loader::Loader,

@@ -1,6 +1,6 @@
 //! The port of `--sentinel-port`: it answers as a Redis Sentinel and as nothing else.
 //!
-//! Most clients accept the Redis port as a sentinel. StackExchange.Redis does not: it takes the kind of a server from `INFO`.
+//! Most clients accept the Redis port as a sentinel. StackExchange.Redis and Ray do not: they take the kind of a server from `INFO`.
 
 use std::fmt::Write as _;
 
@@ -25,6 +25,16 @@ const COMMANDS: [&str; 15] = [
     "unsubscribe",
 ];
 
+/// These limits bound the memory of a client that has not logged in.
+pub const OPEN_SUBSCRIPTIONS_MAX: usize = 32;
+pub const OPEN_CHANNEL_LEN_MAX: usize = 128;
+
+/// Whether this port answers discovery without a password.
+#[inline]
+pub fn is_open(shared: &Shared) -> bool {
+    shared.is_sentinel && shared.config.sentinel_no_auth
+}
+
 /// Whether a sentinel has the command of this name.
 pub fn has(command: &str) -> bool {
     COMMANDS.contains(&command)
@@ -37,7 +47,11 @@ pub fn info(shared: &Shared, out: &mut String) {
     let primary = set.last_primary.and_then(|id| ports.get(&id));
     write!(out, "sentinel_masters:{}\r\n", primary.iter().len()).expect("writing to a string does not fail");
     if let Some(primary) = primary {
-        let status = if shared.node.log().set_view().trouble.is_none() { "ok" } else { "odown" };
+        let status = if set.primary.is_some() && shared.node.log().set_view().trouble.is_none() {
+            "ok"
+        } else {
+            "odown"
+        };
         let (name, host, port, nodes) =
             (&shared.settings.sentinel_name, primary.host(), primary.port(), ports.len());
         write!(

@@ -16,6 +16,7 @@ use super::{
     fail::Fail,
     long_values::{LongReply, PreparedValues},
     redelivery::Ticket,
+    sentinel_port,
     shared::Shared,
     wire::{reply::Proto, request::OwnedArgs},
 };
@@ -25,7 +26,7 @@ use crate::{
     placement::Placement,
 };
 
-/// The most bytes that one `MULTI` may queue.
+/// The most bytes that one `MULTI` may queue, unless a transaction may write more.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The state of a connection.
@@ -107,6 +108,8 @@ pub struct Tracked {
 /// The steps by which `redis-cli --rdb` asks for a dump file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dump {
+    /// It has sent `REPLCONF`.
+    pub has_options: bool,
     /// It reads a file whose length is not known in advance.
     pub reads_mark: bool,
     /// It wants no replication afterwards.
@@ -220,9 +223,15 @@ impl Session {
         self.pass.is_some()
     }
 
+    /// Whether the client may stay connected: it has a pass, or it needs none for discovery.
+    #[inline]
+    pub fn is_admitted(&mut self, shared: &Shared) -> bool {
+        self.has_pass(shared) || sentinel_port::is_open(shared) && !self.client.is_killed()
+    }
+
     /// Whether data that was just read may be sent to the client. A replica may have applied it together with a revocation.
     pub fn may_receive(&mut self, shared: &Shared) -> bool {
-        self.has_pass(shared)
+        self.is_admitted(shared)
             && (shared.is_sentinel || !self.has_outdated_users(shared) && !shared.node.was_removed())
     }
 

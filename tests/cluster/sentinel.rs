@@ -3,12 +3,14 @@
 use std::{thread, time::Duration};
 
 use crate::{
+    access::users::expect,
     resp::fixture::Local,
     support::{
-        Cluster,
+        Cluster, Node, Security, Site,
         node::DEFAULT_ELECTION_TIMEOUT,
+        ports::free_address,
         wait::{eventually, wait_up_to},
-        wire::ValueExt,
+        wire::{Client, ValueExt},
     },
 };
 
@@ -130,4 +132,54 @@ fn followers_know_what_is_read_on_the_primary() {
 fn a_node_in_no_set_refuses_the_questions() {
     let server = Local::with_frozen_clock();
     assert!(server.connect().say(ADDRESS).text().contains("in no replica set"));
+}
+
+#[test]
+fn an_open_sentinel_port_answers_discovery_and_nothing_else() {
+    let mut set = Cluster::plan(&Site::with(Security::Keys), &[3], &["--notify-keyspace-events=KEA"]);
+    let [open, closed] = [free_address(), free_address()];
+    set[0].flags.extend([format!("--sentinel-port={}", open.port()), "--sentinel-no-auth".to_owned()]);
+    set[1].flags.push(format!("--sentinel-port={}", closed.port()));
+    let set = set.start();
+    all_name(&set, set.settle());
+    for port in [closed, set[0].resp] {
+        expect(&mut Client::connect(port), &format!("{ADDRESS} => NOAUTH\nHELLO 3 => NOAUTH"));
+    }
+    let mut client = Client::connect3(open);
+    for line in
+        [ADDRESS, "SENTINEL MASTERS", "PING", "ROLE", "INFO", "CLIENT SETNAME a", "CLIENT SETINFO LIB-VER 1"]
+    {
+        assert!(!client.say(line).is_error(), "{line}");
+    }
+    assert_eq!(client.say("INFO keyspace metrics").text(), "");
+    assert!(client.say("AUTH wrong").is_error());
+    let (many, long) = (format!("SUBSCRIBE{}", " a".repeat(33)), format!("SUBSCRIBE {}", "a".repeat(129)));
+    for line in
+        ["CLIENT LIST", "CLIENT KILL ID 1", "CLIENT PAUSE 1", "CLIENT TRACKING ON BCAST", &many, &long]
+    {
+        expect(&mut client, &format!("{line} => NOAUTH"));
+    }
+    for line in ["GET probe", "PUBLISH +switch-master forged", "MONITOR", "SYNC", "CONFIG GET *"] {
+        expect(&mut client, &format!("{line} => this port is a sentinel"));
+    }
+
+    assert_eq!(client.say("PSUBSCRIBE *").items()[2].int(), 1);
+    eventually(|| {
+        let published =
+            set[0].try_connect().and_then(|mut user| user.command(&["PUBLISH", "news", "secret"]));
+        published.is_ok_and(|reply| !reply.is_error())
+    });
+    // Finding the primary writes a key.
+    set.transfer((set.primary() + 1) % 3);
+    loop {
+        match &*client.next().items()[2].text() {
+            "+switch-master" => break,
+            channel => assert!(["+slave", "+sdown", "-sdown"].contains(&channel), "{channel}"),
+        }
+    }
+}
+
+#[test]
+fn discovery_without_a_password_needs_the_sentinel_port() {
+    assert!(Node::new(&["--sentinel-no-auth"]).refused().text().contains("--sentinel-port"));
 }

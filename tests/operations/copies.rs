@@ -1,7 +1,7 @@
 //! Copies, backups and restores.
 
 mod backups;
-mod gate;
+pub mod gate;
 
 use std::fs;
 

@@ -121,6 +121,23 @@ fn the_requests_of_redis_cli_get_a_dump_file_and_those_of_a_replica_an_error() {
         .collect();
     found.sort();
     assert_eq!(found, [(0, "text".into(), true), (3, "list".into(), false), (3, "stream".into(), false)]);
+
+    // `--cluster backup` sends no options.
+    let (mut backup, mut same) = (server.connect(), Vec::new());
+    backup.send(request(&["SYNC"]));
+    backup.stream().read_to_end(&mut same).unwrap();
+    assert!(same.len() == bytes.len() && same.ends_with(&same[5..45]));
+    check(&mut server.connect(), &[("REPLCONF listening-port 1", "-ERR…"), ("SYNC", "-ERR…")]);
+}
+
+/// Regression: django-redisboard failed without those of the children.
+#[test]
+#[cfg(target_os = "linux")]
+fn info_has_all_four_cpu_times() {
+    let server = Node::start(&["--memory-only"]);
+    for field in ["sys", "user", "sys_children", "user_children"] {
+        assert!(server.info(&format!("used_cpu_{field}")).parse::<f64>().is_ok(), "{field}");
+    }
 }
 
 /// Routing and permissions use these keys. A new command with movable keys fails here until it has an example.

@@ -1,19 +1,49 @@
 //! What both ports answer while the server loads its data, and that they serve it afterwards.
 
-use std::{net::SocketAddr, process::Command};
+use std::{
+    fs::File,
+    io::Write,
+    net::{Shutdown, SocketAddr},
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
 
 use emberkeep_storage::vfs::{Vfs, os::OsVfs};
 
 use super::answers::check;
 use crate::support::{
-    Node,
+    Node, Security, Site,
+    ports::free_address,
     wait::{rounds, wait_for},
     wire::{Client, ValueExt, field_of},
 };
 
+/// Holds a node at the end of its load: the file with its eviction order is a pipe, and opening that blocks.
+pub struct Load(PathBuf);
+
+#[expect(clippy::disallowed_methods, reason = "a pipe, and no data")]
+impl Load {
+    pub fn restart(node: &mut Node) -> Load {
+        node.kill();
+        let pipe = node.data_dir.join("exports/.access-state");
+        std::fs::create_dir_all(pipe.parent().unwrap()).unwrap();
+        std::fs::remove_file(&pipe).ok();
+        assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        node.spawn();
+        Load(pipe)
+    }
+
+    pub fn finish(self, node: &mut Node) {
+        let _writer = File::options().read(true).write(true).open(&self.0).unwrap();
+        std::fs::remove_file(&self.0).unwrap();
+        node.wait_serving();
+    }
+}
+
 /// Connects as soon as the port listens.
 fn connect(node: &Node) -> Client {
-    wait_for("the port", || node.try_connect())
+    wait_for("the port", || node.connect_with(None))
 }
 
 /// Sends a request, and returns all that the server says until it closes the connection.
@@ -106,14 +136,87 @@ fn whoever_asks_all_the_while_gets_loading_and_then_the_value_and_nothing_else()
     let mut node = filled();
     let mut client = connect(&node);
     for _ in rounds("the value") {
-        match client.command(&["GET", "key99999"]).map(|value| value.to_string()) {
-            Ok(text) if text == "\"99999\"" => break,
-            Ok(text) => assert!(text.starts_with("-LOADING "), "{text}"),
-            // The end of the loading ends its connections.
-            Err(_) => client = connect(&node),
+        match client.say("GET key99999").to_string() {
+            text if text == "\"99999\"" => break,
+            text => assert!(text.starts_with("-LOADING "), "{text}"),
         }
     }
     node.wait_serving();
     assert!(node.output().contains(&node.http.to_string()));
     assert_eq!(client.say("DBSIZE").to_string(), ":100000");
+}
+
+/// Regression: `AUTH` got `-LOADING`, at which ioredis fails all queued commands, and `HELLO` accepted any password.
+#[test]
+fn a_login_during_the_load_waits_for_the_stored_users() {
+    for security in [Security::Keys, Security::TlsAndKeys] {
+        let mut node = Site::with(security).start("data", &[]);
+        for rules in ["app on >old ~* &* +@all", "app <old >new"] {
+            assert_eq!(node.say(&format!("ACL SETUSER {rules}")), "+OK");
+        }
+        let load = Load::restart(&mut node);
+        let with_key = format!("AUTH {}", security.admin_key().unwrap());
+        let logins = [
+            ("AUTH app new", ["+OK", "nil"]),
+            (&with_key, ["+OK", "nil"]),
+            ("HELLO 3 AUTH app new", ["{", "nil"]),
+            ("AUTH app old", ["-WRONGPASS", "-NOAUTH"]),
+            ("HELLO 3 AUTH app old", ["-WRONGPASS", "-NOAUTH"]),
+            ("SUBSCRIBE news", ["-NOAUTH", "-NOAUTH"]),
+        ];
+        let clients = logins.map(|(login, replies)| {
+            let mut client = connect(&node);
+            client.send(format!("PING\r\n{login}\r\nGET k\r\n"));
+            assert!(client.next().text().starts_with("LOADING"));
+            (client, login, replies)
+        });
+        load.finish(&mut node);
+        for (mut client, login, [first, later]) in clients {
+            for (reply, wanted) in
+                [(client.next(), first), (client.next(), later), (client.say("GET k"), later)]
+            {
+                assert!(reply.to_string().starts_with(wanted), "{login}: {reply}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_connection_keeps_its_state_after_the_load_and_one_that_gave_up_writes_nothing() {
+    let mut node = Node::start(&[]);
+    let load = Load::restart(&mut node);
+    let [mut idle, mut listener, mut gone] = [(); 3].map(|()| connect(&node));
+    check(&mut idle, &[("HELLO 3 SETNAME app", "{…"), ("SELECT 2", "+OK"), ("SELECT 99", "-ERR DB index…")]);
+    listener.send("SUBSCRIBE news\r\n");
+    gone.send("MULTI\r\nSET late 1\r\nEXEC\r\n");
+    gone.stream().shutdown(Shutdown::Write).unwrap();
+    assert_eq!(gone.read_all(), "");
+    load.finish(&mut node);
+    assert_eq!(listener.next().items()[0].text(), "subscribe");
+    check(
+        &mut idle,
+        &[("CLIENT GETNAME", "\"app\""), ("HGETALL h", "{}"), ("SET k v", "+OK"), ("PUBLISH news a", ":1")],
+    );
+    assert_eq!(listener.next().items()[2].text(), "a");
+    check(&mut node.connect(), &[("DBSIZE", ":0"), ("SELECT 2", "+OK"), ("GET k", "\"v\"")]);
+}
+
+#[test]
+fn the_server_stops_reading_behind_a_request_that_waits() {
+    let node = stuck();
+    let mut client = connect(&node);
+    client.send("AUTH pw\r\n");
+    client.stream().set_write_timeout(Some(Duration::from_millis(200))).unwrap();
+    let error = client.stream().write_all("PING\r\n".repeat(10 << 20).as_bytes()).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+}
+
+/// Regression: the port was silent, so a client without a timeout never asked the next sentinel.
+#[test]
+fn the_sentinel_port_turns_clients_away_during_the_load() {
+    let sentinel = free_address();
+    let mut node = Node::start(&["--sentinel-port", &sentinel.port().to_string()]);
+    let _load = Load::restart(&mut node);
+    check(&mut connect(&node), &[("PING", "-LOADING…")]);
+    assert!(said(sentinel, "SENTINEL MASTERS\r\n").starts_with("-LOADING "));
 }

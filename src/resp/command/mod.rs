@@ -8,7 +8,7 @@ mod dump;
 mod elements;
 mod expiry;
 pub mod flag;
-mod generic;
+pub mod generic;
 mod geo;
 mod hashes;
 mod hyperloglog;

@@ -1,23 +1,26 @@
 //! The Redis port while the server loads its data: replies `-LOADING`, as redis-server does.
 //!
-//! `HELLO` and `INFO` work, so that a client can connect and query the state. A long request ends its connection. All
-//! connections end when the data is loaded.
+//! A client can connect and query the state (`handshake`). `AUTH` waits, because the users are part of the data. When the data is
+//! loaded, the real port takes the connections over (`early`), and runs the requests that have waited. A long request ends its
+//! connection, unless it is behind one that waits.
 
 use std::{
-    cell::Cell,
     io,
     net::{SocketAddr, TcpListener},
     rc::Rc,
     sync::Arc,
 };
 
-use tokio::{io::AsyncReadExt, time::timeout};
+use tokio::{io::AsyncReadExt, task::unconstrained, time::timeout};
 
-use super::{connection::refuse_broken, serve::WANTS_TLS};
+use super::{
+    connection::refuse_broken,
+    early::{EarlyClient, EarlyState},
+    handshake::{Facts, LOADING, Next},
+    serve::WANTS_TLS,
+};
 use crate::{
     config::RespSettings,
-    name,
-    name::REDIS_VERSION,
     net::{
         discard::finish,
         listeners::Listeners,
@@ -27,22 +30,48 @@ use crate::{
     },
     node::Role,
     resp::{
-        command::admin::client::{proto_of, write_hello},
+        command::table::find,
         renames::Renames,
-        wire::{
-            reply::{Proto, Reply},
-            request::{Args, Parser, is},
-        },
+        wire::{reply::Reply, request::Parser},
     },
+    sync::Mutex,
 };
 
-/// The longest request.
-const REQUEST_LEN_MAX: usize = 64 << 10;
+/// A connection that holds more bytes of requests reads no further.
+const PENDING_LEN_MAX: usize = 64 << 10;
 /// Connections at a time. Further ones wait in the accept queue of the system.
 const CONNECTIONS_MAX: usize = 1000;
-const LOADING: &str = "LOADING Emberkeep is loading the dataset in memory";
 
-/// Answers that the data is being loaded, until [`Port::stop`].
+/// The state that a port shares with the startup.
+#[derive(Debug)]
+pub(crate) struct LoadState {
+    role: Mutex<Role>,
+    is_cluster: bool,
+    primary_port: Option<u16>,
+    clients: Mutex<Vec<EarlyClient>>,
+}
+
+impl LoadState {
+    pub fn new(role: Role, is_cluster: bool, primary_port: Option<u16>) -> Arc<LoadState> {
+        Arc::new(LoadState { role: Mutex::new(role), is_cluster, primary_port, clients: Mutex::default() })
+    }
+
+    pub fn set_role(&self, role: Role) {
+        *self.role.lock() = role;
+    }
+
+    /// A follower cannot relay yet. A closed connection makes the client try again, perhaps through another node.
+    fn turns_away(&self, port: u16) -> bool {
+        self.primary_port == Some(port) && *self.role.lock() == Role::Replica
+    }
+
+    /// The connections that were open when the port stopped.
+    pub fn take_clients(&self) -> Vec<EarlyClient> {
+        std::mem::take(&mut self.clients.lock())
+    }
+}
+
+/// Answers that the data is being loaded, until [`Port::stop`], which closes the connections.
 ///
 /// # Errors
 /// If the system refuses a thread.
@@ -51,28 +80,32 @@ pub fn serve_loading(
     settings: RespSettings,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
-    serve_loading_on(listener.into(), (settings, Renames::default()), tls)
+    let state = LoadState::new(Role::Primary, settings.redis_cluster, None);
+    serve_loading_on(listener.into(), (settings, Renames::default()), Some(state), tls)
 }
 
+/// As [`serve_loading`], but leaves the connections in `state`. Without a state, the first request is refused and ends its
+/// connection, so that a client which knows other nodes asks one of them.
 pub(crate) fn serve_loading_on(
     listener: Listeners,
     (settings, renames): (RespSettings, Renames),
+    state: Option<Arc<LoadState>>,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
     let connections_max = settings.connections_max.min(CONNECTIONS_MAX);
     let limits = Limits { threads: 1, connections_max, drain_deadline: settings.drain_deadline };
-    Port::serve_on("loading", listener, &Arc::new(Loading { settings, renames, tls }), limits)
+    Port::serve_on("loading", listener, &Arc::new(Loading { settings, renames, state, tls }), limits)
 }
 
 struct Loading {
     renames: Renames,
     settings: RespSettings,
+    state: Option<Arc<LoadState>>,
     tls: Option<Arc<Tls>>,
 }
 
 impl Protocol for Loading {
-    /// The number of the last connection.
-    type Thread = (Arc<Loading>, Cell<u64>);
+    type Thread = Arc<Loading>;
 
     const WANTS_TLS: &'static [u8] = WANTS_TLS;
 
@@ -81,16 +114,23 @@ impl Protocol for Loading {
     }
 
     fn begin_thread(self: Arc<Self>) -> Self::Thread {
-        (self, Cell::new(0))
+        self
     }
 
-    async fn serve(thread: Rc<Self::Thread>, stream: Stream, _: SocketAddr, mut stop: Stop) {
-        let (loading, last) = &*thread;
-        last.set(last.get() + 1);
-        let (settings, renames) = (loading.settings.clone(), loading.renames.clone());
-        let mut connection = Connection { stream, proto: Proto::Two, id: last.get(), settings, renames };
+    async fn serve(loading: Rc<Self::Thread>, stream: Stream, peer: SocketAddr, mut stop: Stop) {
+        let port = stream.socket().local_addr().map_or(0, |address| address.port());
+        if loading.state.as_ref().is_some_and(|state| state.turns_away(port)) {
+            return;
+        }
+        let client = EarlyClient { stream, peer, state: EarlyState::default() };
+        let mut connection = Connection { loading: &loading, client, port, is_sending: false };
         tokio::select! {
-            () = stop.begun() => {}
+            biased;
+            () = stop.begun() => {
+                if let Some(state) = loading.state.as_ref().filter(|_| !connection.is_sending) {
+                    state.clients.lock().push(connection.client);
+                }
+            }
             ended = connection.serve() => {
                 if let Err(error) = ended {
                     tracing::debug!("connection ended while loading: {error}");
@@ -100,91 +140,85 @@ impl Protocol for Loading {
     }
 }
 
-struct Connection {
-    stream: Stream,
-    proto: Proto,
-    id: u64,
-    renames: Renames,
-    settings: RespSettings,
+struct Connection<'l> {
+    loading: &'l Loading,
+    client: EarlyClient,
+    port: u16,
+    /// A reply is incomplete, or was the last one, so the connection cannot be taken over.
+    is_sending: bool,
 }
 
-impl Connection {
+impl Connection<'_> {
     /// Serves until the client closes the connection or takes too long.
     async fn serve(&mut self) -> io::Result<()> {
-        let mut pending = Vec::new();
+        let RespSettings { request_deadline, stall_deadline, .. } = self.loading.settings;
         loop {
-            let mut bytes = [0; 4096];
-            match timeout(self.settings.request_deadline, self.stream.read(&mut bytes)).await?? {
-                0 => return Ok(()),
-                len => pending.extend_from_slice(&bytes[..len]),
-            }
             let mut out = Vec::new();
-            let goes_on = self.answer(&mut pending, &mut out);
-            send_all(&mut self.stream, &out, self.settings.stall_deadline).await?;
-            if !goes_on {
-                finish(&mut self.stream, self.settings.stall_deadline).await;
+            match self.answer(&mut out) {
+                None if timeout(request_deadline, self.receive()).await?? => {}
+                None => return Ok(()),
+                Some(Next::Wait) => return self.wait().await,
+                Some(next) => {
+                    self.is_sending = true;
+                    // Yielding in the middle of a reply would lose the connection at the end of the load.
+                    unconstrained(send_all(&mut self.client.stream, &out, stall_deadline)).await?;
+                    if next == Next::Close {
+                        finish(&mut self.client.stream, stall_deadline).await;
+                        return Ok(());
+                    }
+                    self.is_sending = false;
+                }
+            }
+        }
+    }
+
+    /// Returns false if the client has closed the connection.
+    async fn receive(&mut self) -> io::Result<bool> {
+        let mut bytes = [0; 4096];
+        let len = self.client.stream.read(&mut bytes).await?;
+        self.client.state.pending.extend_from_slice(&bytes[..len]);
+        Ok(len > 0)
+    }
+
+    /// Returns only if the client gives up. Its requests must not run then, because they could overtake its retry.
+    async fn wait(&mut self) -> io::Result<()> {
+        while self.client.state.pending.len() <= PENDING_LEN_MAX {
+            if !self.receive().await? {
                 return Ok(());
             }
         }
+        std::future::pending().await
     }
 
-    /// Answers every complete request. Returns false if the connection must end.
-    fn answer(&mut self, pending: &mut Vec<u8>, out: &mut Vec<u8>) -> bool {
+    /// Answers the first pending request. `None`: it is incomplete.
+    fn answer(&mut self, out: &mut Vec<u8>) -> Option<Next> {
+        let EarlyState { pending, handshake } = &mut self.client.state;
         let mut parser = Parser::new(usize::MAX >> 1);
-        let mut at = 0;
-        let goes_on = loop {
-            match parser.next(&pending[at..]) {
-                Ok(Some(len)) => {
-                    let args = parser.args(&pending[at..]);
-                    if args.len() > 0 && !self.reply(args, &mut Reply::new(out, self.proto)) {
-                        break false;
-                    }
-                    at += len;
-                }
-                Ok(None) if pending.len() - at <= REQUEST_LEN_MAX => break true,
-                Ok(None) => {
-                    Reply::new(out, self.proto).error(LOADING);
-                    break false;
-                }
-                Err(broken) => {
-                    refuse_broken(&broken, out);
-                    break false;
-                }
+        let (len, state) = match (parser.next(pending), &self.loading.state) {
+            (Ok(Some(len)), Some(state)) => (len, state),
+            (Ok(None), _) if pending.len() <= PENDING_LEN_MAX => return None,
+            (Ok(_), _) => {
+                Reply::new(out, handshake.proto()).error(&LOADING.to_string());
+                return Some(Next::Close);
+            }
+            (Err(broken), _) => {
+                refuse_broken(&broken, out);
+                return Some(Next::Close);
             }
         };
-        pending.drain(..at);
-        goes_on
-    }
-
-    /// Answers one request. Returns false if it was the last one.
-    fn reply(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool {
-        match self.renames.resolve(&args[0]).unwrap_or_default() {
-            w if is(w, "HELLO") => match proto_of(args, self.proto) {
-                Ok(proto) => {
-                    self.proto = proto;
-                    write_hello(proto, self.id, ("standalone", Role::Primary), None, reply);
-                }
-                Err(fail) => reply.error(&fail.to_string()),
-            },
-            w if is(w, "INFO") => reply.verbatim(&self.info()),
-            w if is(w, "QUIT") => {
-                reply.ok();
-                return false;
-            }
-            _ => reply.error(LOADING),
+        let facts = Facts { role: *state.role.lock(), is_cluster: state.is_cluster, port: self.port };
+        let (args, mut reply) = (parser.args(pending), Reply::new(out, handshake.proto()));
+        let answered = args.get(0).map_or(Ok(Next::Read), |name| {
+            let command = self.loading.renames.resolve(name).and_then(find).ok_or(LOADING)?;
+            handshake.answer(facts, command, args, &mut reply)
+        });
+        let next = answered.unwrap_or_else(|fail| {
+            reply.error(&fail.to_string());
+            Next::Read
+        });
+        if next != Next::Wait {
+            pending.drain(..len);
         }
-        true
-    }
-
-    fn info(&self) -> String {
-        let port = self.stream.socket().local_addr().map_or(0, |address| address.port());
-        format!(
-            "# Server\r\nredis_version:{REDIS_VERSION}\r\nserver_name:{}\r\nemberkeep_version:{}\r\n\
-             redis_mode:standalone\r\nprocess_id:{}\r\ntcp_port:{port}\r\n\r\n\
-             # Persistence\r\nloading:1\r\nasync_loading:0\r\n\r\n# Replication\r\nrole:master\r\n",
-            name::PRODUCT,
-            name::VERSION,
-            std::process::id(),
-        )
+        Some(next)
     }
 }

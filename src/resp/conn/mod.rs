@@ -5,9 +5,13 @@ mod blocked;
 mod buffers;
 mod connection;
 mod dump;
+mod early;
+mod handshake;
 mod loading;
 mod outbox;
 mod prefetch;
+mod primary_port;
+mod relay;
 mod run;
 mod serve;
 mod transaction;
@@ -15,8 +19,9 @@ mod transaction;
 #[cfg(test)]
 mod tests;
 
-pub use self::{loading::serve_loading, serve::serve};
 pub(crate) use self::{
-    loading::serve_loading_on,
+    early::EarlyClient,
+    loading::{LoadState, serve_loading_on},
     serve::{serve_sentinel, serve_with},
 };
+pub use self::{loading::serve_loading, serve::serve};

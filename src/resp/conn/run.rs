@@ -23,6 +23,7 @@ use crate::{
             pubsub, routing,
             row::{Command, Run, Waits},
             streams,
+            subcommand::find_subcommand,
             table::find,
         },
         events::visible::Visible,
@@ -101,7 +102,7 @@ impl Runner {
                 // A replica may have applied a revocation and later writes since the check.
                 if command.needs != Right::Anyone
                     && matches!(next, Next::Go)
-                    && !control.session.has_pass(shared)
+                    && !control.session.is_admitted(shared)
                 {
                     (control.session.is_silent, control.session.closing) = (true, true);
                 }
@@ -242,7 +243,9 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if control.shared.pause.holds(|| may_write(control.session, command)) && !passes_pause(command, args) {
         return Err(Fail::Paused);
     }
-    permission::check(control, command, args)?;
+    if !sentinel_port::is_open(control.shared) || !is_discovery(control.session, command, args) {
+        permission::check(control, command, args)?;
+    }
     if control.session.listens_only() && !may_listen(command) {
         return Err(only_listens(command.name));
     }
@@ -256,6 +259,23 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
         Ok(())
     } else {
         check_on_replica(control, command, args)
+    }
+}
+
+/// Whether a request is one by which clients find the primary. Those of `CLIENT` concern only their own connection.
+///
+/// Any channel may be named, because clients have their own, but only the events of Sentinel are published on that port.
+fn is_discovery(session: &Session, command: &Command, args: Args<'_>) -> bool {
+    match command.name {
+        "echo" | "info" | "ping" | "punsubscribe" | "role" | "sentinel" | "unsubscribe" => true,
+        // Clients ignore an unknown subcommand, but give up after `NOAUTH`.
+        "client" => find_subcommand("CLIENT", &args[1])
+            .is_none_or(|row| ["GETNAME", "ID", "SETINFO", "SETNAME"].contains(&row.name)),
+        "psubscribe" | "subscribe" => {
+            session.subscriptions() + args.from(1).len() <= sentinel_port::OPEN_SUBSCRIPTIONS_MAX
+                && args.iter().all(|name| name.len() <= sentinel_port::OPEN_CHANNEL_LEN_MAX)
+        }
+        _ => false,
     }
 }
 

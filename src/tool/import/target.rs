@@ -21,7 +21,13 @@ use super::{
     refusal::Refusal,
     source::{self, About},
 };
-use crate::{name, node::skew::Skew};
+use crate::{
+    name,
+    node::{
+        error::{KEY_SETTING, VALUE_SETTING},
+        skew::Skew,
+    },
+};
 
 /// How long entries are sent again while no node takes them, and the pause in between.
 const REDIRECTED_MAX: Duration = Duration::from_secs(10);
@@ -223,8 +229,9 @@ impl Target {
     /// Why an entry of this size must not be sent, if it is too long: the target would close the connection.
     pub fn too_long(&self, key: &[u8], value_len: u64) -> Option<String> {
         let (key_len, max) = (key.len() as u64, self.bulk_len_max);
-        let (what, len) = if key_len > max { ("key", key_len) } else { ("value", value_len) };
-        (len > max).then(|| format!("{what} exceeds proto-max-bulk-len, len={len} max={max}"))
+        let (what, len, setting) =
+            if key_len > max { ("key", key_len, KEY_SETTING) } else { ("value", value_len, VALUE_SETTING) };
+        (len > max).then(|| format!("{what} exceeds proto-max-bulk-len, len={len} max={max} {setting}"))
     }
 
     /// The target's time in milliseconds since 1970, late by at most one network delay. With it, neither a wrong
@@ -321,7 +328,10 @@ fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<
         }
     }
     Ok(Shards::of_one(match &about.primary {
-        (host, port @ 1..) if about.is_replica => NodeAddress::new(host, *port).encrypted(seed.is_encrypted),
+        // During an election a follower still names the old primary.
+        (host, port @ 1..) if about.is_replica && about.follows => {
+            NodeAddress::new(host, *port).encrypted(seed.is_encrypted)
+        }
         _ => seed.place(),
     }))
 }

@@ -363,6 +363,11 @@ impl Engine {
         self.core.wal.halt().raised()
     }
 
+    /// The cause with which [`halted`](Self::halted) resolves, if the log has stopped. Takes no lock.
+    pub fn halt_cause(&self) -> Option<&Error> {
+        self.core.wal.halt().cause()
+    }
+
     /// Runs the loop of a thread that others wait for. If it panics the log stops, as it does for the
     /// engine's own threads: see [`halted`](Self::halted).
     pub fn run_thread(&self, run: impl FnOnce()) {

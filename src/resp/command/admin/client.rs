@@ -9,7 +9,12 @@ use super::{
 };
 use crate::{
     name,
-    node::{Role, access::Right, users::DEFAULT_USER},
+    node::{
+        Role,
+        access::Right,
+        error::{Code, Error},
+        users::DEFAULT_USER,
+    },
     resp::{
         acl::log::{Refusal, kept},
         client::{About, Blocking},
@@ -42,6 +47,12 @@ pub fn readwrite(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) 
 pub fn ping(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() > 2 {
         return Err(Fail::arity("ping"));
+    }
+    // As in Redis, so that the health check of a load balancer fails.
+    if !control.shared.is_sentinel
+        && let Some(cause) = control.shared.node.engine().halt_cause()
+    {
+        return Err(Error::new(Code::WalWriteFailed, cause.to_string()).into());
     }
     match args.get(1) {
         _ if control.session.listens_only() => {
@@ -133,7 +144,7 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
             _ => return Err(wrong()),
         }
     }
-    if !control.session.has_pass(control.shared) {
+    if !control.session.is_admitted(control.shared) {
         let what = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
                     <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
                     the same time";
@@ -199,7 +210,7 @@ pub fn write_hello(
 const NAME_LEN_MAX: usize = 1024;
 
 /// Checks a name for the list of clients.
-fn checked_name(name: &[u8]) -> Result<String, Fail> {
+pub fn checked_name(name: &[u8]) -> Result<String, Fail> {
     if name.len() > NAME_LEN_MAX {
         return Err(Fail::Text(
             format!("ERR the name is too long, len={} max={NAME_LEN_MAX}", name.len()).into(),
@@ -301,7 +312,7 @@ fn on_or_off(word: &[u8]) -> Result<bool, Fail> {
     }
 }
 
-fn set_info(about: &mut About, field: &[u8], value: &[u8]) -> Done {
+pub fn set_info(about: &mut About, field: &[u8], value: &[u8]) -> Done {
     let plain = |what: &str| {
         checked_name(value).map_err(|_| {
             let what = format!(

@@ -74,6 +74,14 @@ fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
 pub fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let placement = seen(shared).ok_or(Fail::text("ERR This instance has cluster support disabled"))?;
     let (mut placement, members) = (Arc::unwrap_or_clone(placement), own_nodes(shared));
+    // It would present itself as the primary of all slots.
+    if members.is_empty()
+        && shared.node.is_member()
+        && shared.node.is_incomplete()
+        && shared.node.placement().is_none()
+    {
+        return Err(Fail::text("LOADING this node still copies the data of its replica set"));
+    }
     // The map learns of a new primary only through the first set, which may have none itself.
     if let Some(own) = placement.map.sets.get_mut(&placement.own).filter(|_| !members.is_empty()) {
         own.nodes = members;

@@ -5,15 +5,14 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use emberkeep_client::Address;
-
-use super::{cluster::seen, config::append_fsync};
+use super::{
+    cluster::seen,
+    config::append_fsync,
+    link::{LinkReport, is_loading, redis_address},
+};
 use crate::{
     metrics, name,
-    node::{
-        DATABASES, Fsync, Role, policy_name,
-        replication::{Advertised, Link, Upstream, show_id},
-    },
+    node::{DATABASES, Fsync, Role, policy_name, replication::show_id},
     resp::{client::Client, sentinel_port, shared::Shared, wire::request::Args},
     system,
 };
@@ -198,7 +197,8 @@ fn persistence(shared: &Shared, out: &mut String) {
     let (has_failed, status) =
         (engine.checkpoint_failure().is_some(), |has_failed| if has_failed { "err" } else { "ok" });
     let dump = shared.dump_saves();
-    line(out, "loading", 0);
+    line(out, "loading", u8::from(is_loading(&shared.node)));
+    line(out, "async_loading", 0);
     // Writes are not counted, but monitors mostly compare this with 0.
     let has_changes = logs && engine.last_change().0 > stats.last_checkpoint.unwrap_or_default();
     line(
@@ -246,34 +246,13 @@ fn stats(shared: &Shared, out: &mut String) {
     line(out, "emberkeep_unknown_scripts", count(&counters.unknown_scripts));
 }
 
-/// The Redis port of a replica; port 0 if it has none.
-pub fn redis_address(at: &Advertised) -> (String, u16) {
-    let port = at.resp.as_ref().map_or(0, Address::port);
-    (at.resp.as_ref().unwrap_or(&at.http).host().to_owned(), port)
-}
-
-/// The Redis port of the primary; port 0 if it has none.
-pub fn primary_address(upstream: &Upstream) -> (String, u16) {
-    redis_address(&Advertised { http: upstream.primary.clone(), resp: upstream.resp.clone() })
-}
-
 /// Exporters subtract offsets, so the offset of a replica is lower by the number of frames that it lacks.
 fn replication(shared: &Shared, out: &mut String) {
     let (node, appended) = (&shared.node, shared.node.stats().appended.0);
-    let replicas = node.log().answering_replicas();
-    line(out, "role", if node.role() == Role::Primary { "master" } else { "slave" });
-    if let Some(upstream) = node.upstream().filter(|_| node.role() == Role::Replica) {
-        let (host, port) = primary_address(&upstream);
-        let silent = upstream.heard_at.map(|at| node.uptime_since(at).as_secs());
-        line(out, "master_host", host);
-        line(out, "master_port", port);
-        line(out, "master_link_status", if upstream.link == Link::Following { "up" } else { "down" });
-        line(out, "master_last_io_seconds_ago", silent.map_or(-1, |secs| secs as i64));
-        line(out, "master_sync_in_progress", u8::from(matches!(upstream.link, Link::Copying(..))));
-        line(out, "slave_read_repl_offset", appended);
-        line(out, "slave_repl_offset", appended);
-        line(out, "slave_priority", 100);
-        line(out, "slave_read_only", 1);
+    let (role, replicas) = (node.role(), node.log().answering_replicas());
+    line(out, "role", if role == Role::Primary { "master" } else { "slave" });
+    if role == Role::Replica {
+        out.push_str(&LinkReport::of(node).info());
         line(out, "emberkeep_staleness_ms", node.staleness().map_or(0, |staleness| staleness.as_millis()));
     }
     line(out, "connected_slaves", replicas.len());
@@ -295,6 +274,10 @@ fn cpu(_: &Shared, out: &mut String) {
     if let Some((user, system)) = system::cpu_seconds() {
         line(out, "used_cpu_sys", format_args!("{system:.6}"));
         line(out, "used_cpu_user", format_args!("{user:.6}"));
+    }
+    if let Some((user, system)) = system::children_cpu_seconds() {
+        line(out, "used_cpu_sys_children", format_args!("{system:.6}"));
+        line(out, "used_cpu_user_children", format_args!("{user:.6}"));
     }
 }
 

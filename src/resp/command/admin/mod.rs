@@ -8,6 +8,7 @@ pub mod import_mode;
 pub mod info;
 pub mod inspect;
 pub mod latency;
+pub mod link;
 pub mod numbers;
 pub mod saving;
 pub mod sentinel;

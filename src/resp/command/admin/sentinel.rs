@@ -9,10 +9,7 @@ use std::time::Duration;
 use emberkeep_client::Address;
 
 use crate::{
-    node::replication::{
-        ReplicaSet,
-        view::{Cause, SetView},
-    },
+    node::replication::{ReplicaSet, view::SetView},
     resp::{
         command::{control::Control, subcommand::other_subcommand},
         fail::{Done, Fail},
@@ -63,7 +60,9 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let Seen { set, view, name, is_own_port, down_for } = *seen;
     let is_known = args.get(2).is_some_and(|asked| asked == name.as_bytes());
     let ports = set.ports();
-    let primary = set.primary.and_then(|id| Some((id, *ports.get(&id)?)));
+    // During an election this is the old primary, as with Sentinel: clients fail to connect and try again. ioredis fails for
+    // good if it gets no address for a while and then the message about the new primary.
+    let primary = set.last_primary.and_then(|id| Some((id, *ports.get(&id)?)));
     let without = |left_out: Option<u64>| ports.iter().filter(move |(id, _)| Some(**id) != left_out);
     // Clients do not connect to a node that is down.
     let flags = |kind: &str, is_down| if is_down { format!("{kind},s_down") } else { kind.to_owned() };
@@ -73,16 +72,13 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
             reply.array(primary.iter().len());
             primary.iter().for_each(|(id, port)| write_master(seen, *id, port, reply));
         }
-        // During an election this is the old primary, as with Sentinel: clients fail to connect and try again. ioredis fails for
-        // good if it gets no address for a while and then the message about the new primary.
-        (w, 3) if is(w, "GET-MASTER-ADDR-BY-NAME") => match set.last_primary.filter(|_| is_known) {
-            Some(last) if ports.contains_key(&last) => {
-                let port = ports[&last];
+        (w, 3) if is(w, "GET-MASTER-ADDR-BY-NAME") => match primary.filter(|_| is_known) {
+            Some((_, port)) => {
                 reply.array(2);
                 reply.bulk(port.host().as_bytes());
                 reply.bulk(port.port().to_string().as_bytes());
             }
-            _ => reply.nil_array(),
+            None => reply.nil_array(),
         },
         (w, 3) if !is_known && ABOUT_MASTER.iter().any(|known| is(w, known)) => {
             return Err(Fail::text("ERR No such master with that name"));
@@ -93,8 +89,8 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
             write_master(seen, id, port, reply);
         }
         (w, 3) if is(w, "REPLICAS") || is(w, "SLAVES") => {
-            reply.array(without(set.primary).count());
-            for (id, port) in without(set.primary) {
+            reply.array(without(set.last_primary).count());
+            for (id, port) in without(set.last_primary) {
                 let is_down = set.is_down(*id, view);
                 let link = if is_down || set.primary.is_none() { "err" } else { "ok" };
                 let mut more =
@@ -125,7 +121,7 @@ fn answer(seen: &Seen<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
                 write_node(&run_id(id), id, &port, flags("sentinel", set.silent.contains(&id)), &[], reply);
             }
         }
-        (w, 3) if is(w, "CKQUORUM") => match (&view.trouble, primary) {
+        (w, 3) if is(w, "CKQUORUM") => match (&view.trouble, set.primary.and(primary)) {
             (Some(trouble), _) => {
                 return Err(Fail::Text(
                     format!("NOQUORUM {}", trouble.why.replace(['\r', '\n'], " ")).into(),
@@ -151,8 +147,7 @@ fn write_master(seen: &Seen<'_>, id: u64, port: &Address, reply: &mut Reply<'_>)
     let others = seen.set.ports().len() - 1;
     let counts =
         [("num-slaves", others), ("num-other-sentinels", others), ("quorum", seen.set.voters / 2 + 1)];
-    let is_down = seen.view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
-    let flags = if is_down { "master,s_down" } else { "master" };
+    let flags = if seen.set.is_primary_down(seen.view) { "master,s_down" } else { "master" };
     write_node(
         seen.name,
         id,
@@ -219,8 +214,9 @@ mod tests {
         let address = "get-master-addr-by-name mymaster";
         assert_eq!(ask(Some(3), address), "*2 $5 cache $4 6383 ");
         assert_eq!(ask(None, address), "*2 $5 cache $4 6381 ");
-        assert_eq!(ask(None, "MASTERS"), "*0 ");
-        assert!(ask(None, "MASTER mymaster").starts_with("ERR no primary"));
+        let last = ask(None, "MASTER mymaster");
+        assert!(last.contains("$4 port $4 6381") && last.contains("master,s_down"), "{last}");
+        assert_eq!(ask(None, "MASTERS"), format!("*1 {last}"));
         assert!(ask(Some(3), "CKQUORUM mymaster").starts_with("+OK 2 usable"));
         assert!(ask(None, "CKQUORUM mymaster").starts_with("NOQUORUM"));
         let master = ask(Some(3), "MASTER mymaster");

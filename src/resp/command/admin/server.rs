@@ -1,11 +1,13 @@
 //! Commands that report on the server.
 
-use super::info;
+use super::{
+    info,
+    link::{LinkReport, redis_address},
+};
 use crate::{
     name::{PRODUCT, REDIS_VERSION, VERSION},
     node::{
         Role, UnixMillis,
-        replication::Link,
         traffic::{Slow, SlowLog},
     },
     resp::{
@@ -81,7 +83,7 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
         reply.int(appended);
         reply.array(replicas.len());
         for replica in replicas {
-            let (host, port) = info::redis_address(&replica.at);
+            let (host, port) = redis_address(&replica.at);
             reply.array(3);
             reply.bulk(host.as_bytes());
             reply.bulk(port.to_string().as_bytes());
@@ -89,19 +91,7 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
         }
         return Ok(());
     }
-    let upstream = node.upstream();
-    let (host, port) = upstream.as_ref().map_or_else(Default::default, info::primary_address);
-    let state = match upstream.map(|upstream| upstream.link) {
-        Some(Link::Following) => "connected",
-        Some(Link::Copying(..)) => "sync",
-        _ => "connect",
-    };
-    reply.array(5);
-    reply.bulk(b"slave");
-    reply.bulk(host.as_bytes());
-    reply.int(port.into());
-    reply.bulk(state.as_bytes());
-    reply.int(appended);
+    LinkReport::of(node).write_role(reply);
     Ok(())
 }
 

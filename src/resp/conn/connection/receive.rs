@@ -6,10 +6,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Connection;
 use crate::{
-    net::{
-        budget::{Budget, Share},
-        port::StopFlag,
-    },
+    net::budget::{Budget, Share},
     node::READY_WAIT,
     resp::{client::Blocking, conn::buffers, events::hub::Push},
 };
@@ -39,7 +36,7 @@ pub(super) enum Event {
 
 impl Connection {
     /// Waits for the next event. Received bytes are then in `pending`.
-    pub(super) async fn next(&mut self, stop: &StopFlag) -> Event {
+    pub(super) async fn next(&mut self) -> Event {
         let Connection {
             stream,
             session,
@@ -58,7 +55,8 @@ impl Connection {
         *begun = (!pending.is_empty() && blocked.is_none()).then(|| begun.unwrap_or_else(Instant::now));
         *popped_at = (!session.tickets.is_empty()).then(|| popped_at.unwrap_or_else(Instant::now));
         let is_keyless = !session.has_pass(shared);
-        *keyless_since = is_keyless.then(|| keyless_since.unwrap_or_else(Instant::now));
+        let must_log_in = is_keyless && !session.is_admitted(shared);
+        *keyless_since = must_log_in.then(|| keyless_since.unwrap_or_else(Instant::now));
         let since = begun.iter().chain(keyless_since.iter()).min();
         let deadline = since.map(|since| *since + shared.settings.request_deadline);
         let needed =
@@ -116,7 +114,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            () = stop.begun() => Event::Stop,
+            () = session.client.stopping() => Event::Stop,
             () = session.client.killed() => Event::Killed,
             event = read => event,
             blocking = woken => Event::Woken(blocking),
