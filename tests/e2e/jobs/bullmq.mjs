@@ -3,8 +3,8 @@ import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 
-const sentinels = process.env.SENTINELS.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
-const connection = { sentinels, name: "mymaster", db: Number(process.env.DATABASE) };
+const sentinels = process.env.SENTINELS?.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
+const connection = sentinels ? { sentinels, name: "mymaster", db: Number(process.env.DATABASE) } : { url: process.env.URL };
 const record = (number) => appendFileSync(process.env.RECORD, `${number}\n`);
 const report = (error) => console.error(error.message);
 

@@ -5,9 +5,9 @@ from typing import Any
 
 from celery import Celery  # type: ignore[import-not-found]
 from kombu.transport.redis import QoS  # type: ignore[import-not-found]
-from recorded import DATABASE, SENTINELS, produce, record
+from recorded import DATABASE, SENTINELS, URL, produce, record
 
-app = Celery("app", broker=";".join(f"sentinel://{host}:{port}/{DATABASE}" for host, port in SENTINELS))
+app = Celery("app", broker=URL or ";".join(f"sentinel://{host}:{port}/{DATABASE}" for host, port in SENTINELS))
 app.conf.update(
     task_acks_late=True,
     broker_connection_max_retries=None,

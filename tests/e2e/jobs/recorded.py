@@ -6,7 +6,9 @@ import sys
 import time
 from collections.abc import Callable
 
-SENTINELS = [("127.0.0.1", int(port)) for port in os.environ["SENTINELS"].split(",")]
+SENTINELS = [("127.0.0.1", int(port)) for port in os.environ.get("SENTINELS", "").split(",") if port]
+# A plain address, in place of the Sentinels.
+URL = os.environ.get("URL")
 DATABASE = int(os.environ["DATABASE"])
 
 

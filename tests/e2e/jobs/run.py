@@ -1,10 +1,11 @@
 """Runs job queues on a replica set whose primary is killed repeatedly. Fails if Emberkeep misses an acknowledged job.
 
 Each library has a producer and a worker, which write the numbers of their jobs to files. The same test runs concurrently against
-Valkey with three Sentinels, whose result is only printed.
+Valkey with three Sentinels, whose result is only printed. With `--one-address`, the set is that of `OneAddress`.
 """
 
 import argparse
+import secrets
 import shutil
 import signal
 import sys
@@ -12,9 +13,9 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
-from threading import Event
+from threading import Event, Thread
 
 from harness import Client, Process, Site, poll, until
 
@@ -26,6 +27,8 @@ LIBRARIES = "bullmq", "celery", "rq", "sidekiq"
 POPPED = "celery", "queue:"
 # This is longer than any library needs to recover a job: RQ takes over a minute.
 DRAIN_SECONDS = 120
+# This is long enough for an election.
+FREEZE_SECONDS = 5
 
 stopping = Event()
 
@@ -40,10 +43,12 @@ def ask(port: int, command: str) -> list[object]:
 
 
 class Servers(ABC):
-    """Runs three nodes and their Sentinels."""
+    """Runs three nodes and their Sentinels. Every wait calls `pause`."""
 
-    def __init__(self, site: Site) -> None:
-        self.site = site
+    libraries: tuple[str, ...] = LIBRARIES
+
+    def __init__(self, site: Site, pause: Callable[[], None]) -> None:
+        self.site, self.pause = site, pause
         self.ports, self.sentinels = ([site.port() for _ in NODES] for _ in range(2))
         self.nodes: list[Process] = []
 
@@ -59,26 +64,98 @@ class Servers(ABC):
         primary = self.primary()
         return primary is not None and all("connected" in self.role(node) for node in NODES if node != primary)
 
+    def need(self, what: str, reached: Callable[[], bool]) -> None:
+        until(reached, f"{what} ({type(self).__name__})", pause=self.pause)
+
+    def address(self, database: int) -> dict[str, str]:
+        """Returns the variables by which a library finds the primary."""
+        return {"SENTINELS": ",".join(map(str, self.sentinels))}
+
     @abstractmethod
-    def start(self, redeliver: bool) -> None: ...
+    def start(self, args: argparse.Namespace) -> None: ...
+
+    def disturb(self, number: int, primary: int) -> None:
+        self.nodes[primary].kill()
+        # After every second kill, the node restarts before the others have replaced it.
+        if number % 2:
+            self.need("a failover", lambda: self.primary() not in (None, primary))
+        self.restart(primary)
 
     def restart(self, node: int) -> None:
         self.nodes[node].start()
 
 
 class Emberkeep(Servers):
-    def start(self, redeliver: bool) -> None:
-        http = [self.site.port() for _ in NODES]
+    def start(self, args: argparse.Namespace) -> None:
+        http = self.http = [self.site.port() for _ in NODES]
         peers = ",".join(f"http://127.0.0.1:{port}" for port in http)
         for node, port in enumerate(self.ports):
             self.nodes.append(self.site.run([
                 self.site.binary, "--data-dir", f"node{node}", "--port", http[node], "--resp-port", port, "--peers", peers,
-                "--sentinel-port", self.sentinels[node], *(f"--redeliver={prefix}" for prefix in POPPED if redeliver),
+                "--sentinel-port", self.sentinels[node], *self.flags(node, args),
             ], name=f"node{node}"))
+
+    def flags(self, node: int, args: argparse.Namespace) -> list[str]:
+        return [] if args.no_redeliver else [f"--redeliver={prefix}" for prefix in POPPED]
+
+
+class OneAddress(Emberkeep):
+    """Runs a round-robin HAProxy over the primary ports, and cache traffic that keeps the set evicting. Kills or freezes any member."""
+
+    libraries = "bullmq", "celery"
+
+    def start(self, args: argparse.Namespace) -> None:
+        self.proxy, self.primary_ports = self.site.port(), [self.site.port() for _ in NODES]
+        super().start(args)
+        # These are the settings of docs/primary-port.md.
+        (self.site.path / "haproxy.cfg").write_text(
+            f"listen cache\nbind 127.0.0.1:{self.proxy}\nmode tcp\nbalance roundrobin\noption redispatch\n"
+            "timeout connect 2s\ntimeout client 24h\ntimeout server 24h\n"
+            "option httpchk GET /readyz\ndefault-server check inter 1s on-marked-down shutdown-sessions\n"
+            + "".join(f"server node{node} 127.0.0.1:{port} port {self.http[node]}\n" for node, port in enumerate(self.primary_ports))
+        )
+        self.site.run("/usr/sbin/haproxy -db -n 200 -f haproxy.cfg", name="haproxy")
+        Thread(target=self.cache_pages, daemon=True).start()
+
+    def flags(self, node: int, args: argparse.Namespace) -> list[str]:
+        # Other policies would spare the busy keys of a queue even without the protection.
+        cache = [f"--primary-port={self.primary_ports[node]}", "--max-memory=8MiB", "--eviction=allkeys-random", "--compress=none"]
+        return super().flags(node, args) + cache + ([] if args.no_protection else ["--never-evict=bull:,celery,unacked,_kombu"])
+
+    def address(self, database: int) -> dict[str, str]:
+        return {"URL": f"redis://127.0.0.1:{self.proxy}/{database}"}
+
+    def cache_pages(self) -> None:
+        while not stopping.wait(0.1):
+            with suppress(OSError):
+                client = Client(self.proxy, timeout=2)
+                while not stopping.wait(0.02):
+                    client.send("SET", f"page:{secrets.token_hex(8)}", "x" * 50_000)
+
+    def evictions(self) -> int:
+        return int(Client(self.proxy)("INFO stats").partition("evicted_keys:")[2].partition("\r")[0] or 0)
+
+    def disturb(self, number: int, primary: int) -> None:
+        def evicts() -> bool:
+            before = self.evictions()
+            self.pause()
+            return self.evictions() > before
+
+        self.need("an eviction", evicts)
+        # Each kind of fault hits the primary as often as both followers together.
+        node = self.nodes[(primary + (0, 1, 0, 2)[number // 2 % 4]) % len(NODES)]
+        if number % 2:
+            node.kill()
+            self.need("a primary", lambda: self.primary() is not None)
+            node.start()
+        else:
+            node.child.send_signal(signal.SIGSTOP)
+            poll(lambda: False, FREEZE_SECONDS, self.pause)
+            node.child.send_signal(signal.SIGCONT)
 
 
 class Valkey(Servers):
-    def start(self, redeliver: bool) -> None:
+    def start(self, args: argparse.Namespace) -> None:
         for node, port in enumerate(self.ports):
             (self.site.path / f"node{node}").mkdir()
             self.nodes.append(self.site.run([
@@ -122,7 +199,7 @@ class Library:
             "sidekiq": ["ruby", HERE / "sidekiq_.rb"],
         }
         command = others.get(name, [sys.executable, "-B", HERE / f"{name}_.py"])
-        env = {"SENTINELS": ",".join(map(str, servers.sentinels)), "DATABASE": str(LIBRARIES.index(name))}
+        env = servers.address(LIBRARIES.index(name)) | {"DATABASE": str(LIBRARIES.index(name))}
         self.acknowledged.touch()
         self.ran.touch()
         self.producer = site.run([*command, "produce"], name=f"{name}-producer", env=env | {"RECORD": str(self.acknowledged)})
@@ -166,9 +243,6 @@ def trial(kind: type[Servers], binary: Path, place: Path, args: argparse.Namespa
         for library in libraries:
             library.supervise()
 
-    def need(what: str, reached: Callable[[], bool]) -> None:
-        until(reached, f"{what} ({name})", pause=pause)
-
     def all_advance() -> Callable[[], bool]:
         before = [library.progress() for library in libraries]
         return lambda: all(map(Library.advanced, libraries, before))
@@ -176,31 +250,25 @@ def trial(kind: type[Servers], binary: Path, place: Path, args: argparse.Namespa
     def outstanding() -> int:
         return sum(len(library.missing()) for library in libraries)
 
-    def replaced(node: int) -> bool:
-        return servers.primary() not in (None, node)
-
     (place / name).mkdir()
     with Site(binary, place / name) as site:
-        servers = kind(site)
-        servers.start(not args.no_redeliver)
+        servers = kind(site, pause)
+        need = servers.need
+        servers.start(args)
         need("the first primary", servers.whole)
-        libraries += [Library(library, servers, args.clients.resolve()) for library in args.only or LIBRARIES]
+        libraries += [Library(library, servers, args.clients.resolve()) for library in args.only or servers.libraries]
         need("the first jobs", all_advance())
         kills = busy = 0
         while kills < args.kills and not (place / "enough").exists():
             need("all nodes", servers.whole)
             if (primary := servers.primary()) is None:
                 continue
-            servers.nodes[primary].kill()
             kills += 1
-            # After every second kill, the node restarts before the others have replaced it.
-            if kills % 2:
-                need("a failover", partial(replaced, primary))
-            servers.restart(primary)
+            servers.disturb(kills, primary)
             need("all nodes", servers.whole)
             # A kill proves little about a library that is still reconnecting.
             busy += bool(poll(all_advance(), args.patience, pause))
-            print(f"{name}: kill {kills}", flush=True)
+            print(f"{name}: fault {kills}", flush=True)
         need("jobs after the last kill", all_advance())
         for library in libraries:
             library.producer.kill()
@@ -209,7 +277,7 @@ def trial(kind: type[Servers], binary: Path, place: Path, args: argparse.Namespa
         # A backlog may take any time, as long as it shrinks.
         while (left := outstanding()) and poll(lambda: outstanding() < left, DRAIN_SECONDS, pause):
             pass
-        print(f"notice: {name}: {kills} kills; after {busy} all libraries were back at work before the next")
+        print(f"notice: {name}: {kills} faults; after {busy} all libraries were back at work before the next")
         for library in libraries:
             print(f"notice: {name}, {library.row()}", flush=True)
             if missing := library.missing():
@@ -225,6 +293,8 @@ def main() -> None:
     parse.add_argument("--kills", type=int, default=100)
     parse.add_argument("--patience", type=float, default=10, help="seconds that the next kill waits for the libraries")
     parse.add_argument("--no-redeliver", action="store_true", help="shows what that flag of Emberkeep saves")
+    parse.add_argument("--one-address", action="store_true", help="uses HAProxy instead of Sentinel; every second fault is a freeze")
+    parse.add_argument("--no-protection", action="store_true", help="with --one-address, shows what --never-evict saves")
     parse.add_argument("--keep", action="store_true", help="keeps the logs of a good run too")
     parse.add_argument("--only", action="append", choices=LIBRARIES)
     args = parse.parse_args()
@@ -235,7 +305,7 @@ def main() -> None:
     place = Path(tempfile.mkdtemp(prefix="jobs-"))
     print(f"Logs are in {place}. A file `enough` there ends the kills.", flush=True)
     with ThreadPoolExecutor() as pool:
-        ours = args.emberkeep and pool.submit(trial, Emberkeep, args.emberkeep, place, args)
+        ours = args.emberkeep and pool.submit(trial, OneAddress if args.one_address else Emberkeep, args.emberkeep, place, args)
         theirs = args.valkey and pool.submit(trial, Valkey, args.valkey, place, args)
     if theirs and theirs.exception():
         print(f"notice: no result for Valkey: {theirs.exception()!r}")
