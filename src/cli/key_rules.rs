@@ -7,6 +7,7 @@ use crate::{
         Node, Role,
         error::{Error, Result},
         key_rules::RulesChange,
+        role::Decision,
     },
     settings::Config,
 };
@@ -21,19 +22,25 @@ pub(super) fn of_flags(config: &Config) -> RulesChange {
     }
 }
 
-/// Refuses flags that the data cannot store. A single node stores them before it serves, and any other node in the background.
+/// Stores the flags of a single node before it serves, or refuses them if its data cannot store them.
+///
+/// Any other node stores them in the background, and warns until then. It got its format from another node after its first startup,
+/// so a refusal would keep it from starting again with the same flags.
 pub(super) fn begin(node: &Node, config: &Config, is_member: bool, runtime: &Runtime) -> Result<()> {
-    let (flags, live) = (of_flags(config), node.live());
-    let is_joining = config.server.peers.join.is_some() && !live.has_joined();
-    // Replicas, empty members and joining sets may still get a newer format from another node.
-    let knows_format =
-        !is_joining && if is_member { node.stats().items > 0 } else { node.role() == Role::Primary };
-    if !knows_format || live.key_rules().has(&flags) {
+    let (flags, live, peers) = (of_flags(config), node.live(), &config.server.peers);
+    let has_peers =
+        is_member || !peers.members.is_empty() || peers.join.is_some() || peers.replica_of.is_some();
+    if has_peers || node.role() != Role::Primary || live.key_rules().has(&flags) {
+        return Ok(());
+    }
+    if !node.storage().is_memory_only()
+        && Decision::load(&*node.storage().vfs(), node.data_dir())?.has_followed()
+    {
         return Ok(());
     }
     live.check_rules(&flags)
         .map_err(|error| Error::invalid(format!("{}; start without the flag first", error.detail())))?;
-    if is_member || node.placement().is_some() {
+    if node.placement().is_some() {
         return Ok(());
     }
     runtime.block_on(live.store_rules(flags, None))

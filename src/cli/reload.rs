@@ -51,13 +51,13 @@ async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
             node.live().set_max_resident(tier.max_resident, "SIGHUP")?;
         }
     }
-    if let Some(rules) = rules {
-        node.live().change_rule_flags(rules).await?;
-    }
     // A replica set takes new flags when all its members have them.
     let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
     node.live().change_here(change, scope, "SIGHUP").await?;
     node.live().change_flags(flags);
+    if let Some(rules) = rules {
+        tokio::spawn(node.live().clone().store_rule_flags(rules));
+    }
     node.engine().set_checkpoint_interval(next.checkpoint_interval);
     Ok(())
 }

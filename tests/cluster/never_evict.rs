@@ -92,6 +92,18 @@ fn older_data_refuses_the_setting_and_names_the_upgrade() {
 }
 
 #[test]
+fn a_node_that_got_older_data_from_another_restarts_with_its_flag_and_stores_it_after_the_upgrade() {
+    let (mut cluster, upgrade) = (Cluster::of(&[1], &["--format-version=3"]), "cluster upgrade --to 4");
+    cluster.join(1, &[FLAG]);
+    cluster.wait_for_slots(&[8192, 8192]);
+    cluster[1].restart();
+    cluster[1].says("--never-evict of this node is not stored");
+    eventually(|| cluster[1].health().contains(upgrade));
+    wait_for("the upgrade", || cluster[0].run(upgrade).ok());
+    eventually(|| prefixes(&cluster[0]) == json!(["queue:", "session:"]));
+}
+
+#[test]
 fn a_wrong_list_is_refused_with_its_cause_and_changes_nothing() {
     Node::new(&["--never-evict=session:*"]).refused().is(2, &["not a pattern"]);
     let node = Node::start(&["--memory-only", "--never-evict=old:"]);
@@ -123,9 +135,9 @@ fn settings_only_add_prefixes_and_health_warns_of_one_that_would_return() {
     configure("c:");
     node.signal("HUP");
     node.says("stays protected");
-    assert_eq!(prefixes(&node), json!(["a:", "b:", "c:"]));
+    eventually(|| prefixes(&node) == json!(["a:", "b:", "c:"]));
     assert_eq!(node.say("CONFIG SET never-evict a:"), "+OK");
-    assert!(node.health().contains("the next startup adds it again"));
+    eventually(|| node.health().contains("the next startup adds it again"));
 }
 
 #[test]
@@ -151,7 +163,13 @@ fn when_protected_keys_fill_the_store_producers_get_oom_and_consumers_drain() {
 #[test]
 fn a_plain_replica_changes_no_prefix_until_it_is_promoted() {
     let mut primary = Node::start(&["--never-evict=a:"]);
-    let replica = primary.start_replica(&["--never-evict=b:"]);
+    let file = primary.site.path("file.toml");
+    std::fs::write(&file, "").unwrap();
+    let replica = primary.start_replica(&["--config=file.toml"]);
+    eventually(|| prefixes(&replica) == json!(["a:"]));
+    std::fs::write(&file, r#"never-evict = ["b:"]"#).unwrap();
+    replica.signal("HUP");
+    replica.says("the settings were read again");
     eventually(|| {
         prefixes(&replica) == json!(["a:"]) && replica.health().contains("from its primary: change it")
     });
@@ -191,7 +209,12 @@ fn a_new_member_without_the_flag_protects_as_primary_and_so_does_its_successor()
 fn a_joining_set_protects_the_keys_that_move_to_it_and_changes_the_list_for_all() {
     let mut cluster = Cluster::of(&[1], &cache_with(&[FLAG]));
     write(&cluster[0], "session:", SESSIONS, 10);
-    cluster.join(1, &cache_with(&["--never-evict=lock:"]));
+    let flags = cache_with(&["--never-evict=lock:"]);
+    cluster.plan_set(1, &flags);
+    // It first runs alone, and stores a list that the join replaces.
+    cluster[1].spawn_with(&flags);
+    cluster[1].wait_serving();
+    cluster[1].restart();
     cluster.wait_for_slots(&[8192, 8192]);
     assert_ne!(cluster[1].json("/v1/stats")["entries"]["items"], 0);
     assert_eq!(sessions_after_flood(&cluster[0]), SESSIONS);

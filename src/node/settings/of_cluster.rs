@@ -143,34 +143,30 @@ impl LiveSettings {
         Ok(barrier)
     }
 
-    /// Stores what the flags of the startup add to the rules, and retries until that succeeds.
+    /// Stores what the flags add to the rules. Retries until that succeeds, or a later call brings other flags.
     pub async fn store_rule_flags(self: Arc<Self>, wanted: RulesChange) {
-        *self.rule_flags.lock() =
-            RuleFlags { wanted, obstacle: Some("the primary has not answered yet".to_owned()) };
-        loop {
-            let wanted = self.rule_flags.lock().wanted.clone();
-            if self.key_rules().has(&wanted) {
-                break;
-            }
-            match self.change_rules(wanted, None).await {
-                Ok(()) => break,
-                Err(error) => self.rule_flags.lock().obstacle = Some(error.detail().to_owned()),
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-        self.rule_flags.lock().obstacle = None;
-    }
-
-    /// Stores what flags that were read again add to the rules.
-    pub async fn change_rule_flags(self: &Arc<Self>, wanted: RulesChange) -> Result<()> {
-        self.change_rules(wanted.clone(), None).await?;
-        let before = std::mem::replace(&mut self.rule_flags.lock().wanted, wanted.clone());
-        if !(&before.also_never_evict - &wanted.also_never_evict).is_disjoint(&self.key_rules().never_evict) {
+        // The configuration of any other node may be uncommitted, or be replaced by that of a cluster.
+        let is_alone = !self.log.is_member() && self.topology.placement().is_none();
+        let mut is_stored = is_alone && self.key_rules().has(&wanted);
+        let obstacle = (!is_stored).then(|| "the primary has not answered yet".to_owned());
+        let before =
+            std::mem::replace(&mut *self.rule_flags.lock(), RuleFlags { wanted: wanted.clone(), obstacle });
+        if !(&before.wanted.also_never_evict - &wanted.also_never_evict)
+            .is_disjoint(&self.key_rules().never_evict)
+        {
             tracing::warn!(
                 "a prefix that has left the settings stays protected: remove it with CONFIG SET never-evict"
             );
         }
-        Ok(())
+        let current = || Some(self.rule_flags.lock()).filter(|flags| flags.wanted == wanted);
+        while !is_stored && current().is_some() {
+            let stored = self.change_rules(wanted.clone(), None).await;
+            is_stored = stored.is_ok();
+            if let Some(mut flags) = current() {
+                flags.obstacle = stored.err().map(|error| error.detail().to_owned());
+            }
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Warns of flags that the stored rules lack.
