@@ -33,6 +33,10 @@ impl ForwardRules for Cluster {
         by: Option<Caller>,
     ) -> BoxFuture<'static, Result<()>> {
         self.clone().in_runtime(async move {
+            // A request that changes nothing goes first, so that the outcome is known if there is no primary.
+            self.ask_about("this setting", &Request::UsersRevision).await.map_err(|error| {
+                Error::new(Code::Behind, format!("nothing was changed, so try again: {}", error.detail()))
+            })?;
             match self.ask_about("this setting", &Request::Rules(change, by)).await? {
                 Some(Reply::Nothing) => Ok(()),
                 Some(Reply::Refused { code, why }) => {

@@ -39,6 +39,13 @@ fn prefixes(node: &Node) -> Value {
     node.json("/v1/config")["never_evict"].take()
 }
 
+/// Requires that a change fails with a known outcome.
+#[track_caller]
+fn assert_is_retryable(node: &Node) {
+    let reply = node.request("PATCH", "/v1/config", br#"{"never_evict":["a:"]}"#);
+    assert!(reply.status == 503 && reply.text().contains("nothing was changed"), "{}", reply.text());
+}
+
 #[test]
 fn sessions_outlast_pages_after_a_restart_without_the_flag_and_after_a_restore() {
     let site = Site::new();
@@ -97,7 +104,7 @@ fn a_node_that_got_older_data_from_another_restarts_with_its_flag_and_stores_it_
     cluster.join(1, &[FLAG]);
     cluster.wait_for_slots(&[8192, 8192]);
     cluster[1].restart();
-    cluster[1].says("--never-evict of this node is not stored");
+    cluster[1].says("does not have this node's --never-evict yet");
     eventually(|| cluster[1].health().contains(upgrade));
     wait_for("the upgrade", || cluster[0].run(upgrade).ok());
     eventually(|| prefixes(&cluster[0]) == json!(["queue:", "session:"]));
@@ -126,18 +133,24 @@ fn a_wrong_list_is_refused_with_its_cause_and_changes_nothing() {
 #[test]
 fn settings_only_add_prefixes_and_health_warns_of_one_that_would_return() {
     let site = Site::new();
-    let configure =
-        |prefix: &str| std::fs::write(site.path("file.toml"), format!("never-evict = [{prefix:?}]")).unwrap();
-    configure("a:");
+    let configure = |prefix: &str, mib: u32| {
+        std::fs::write(
+            site.path("file.toml"),
+            format!("never-evict = [{prefix:?}]\nmax-value-size = '{mib}MiB'"),
+        )
+        .unwrap()
+    };
+    configure("a:", 32);
     let mut node = site.start("node", &["--config=file.toml"]);
-    configure("b:");
+    configure("b:", 32);
     node.restart();
-    configure("c:");
+    configure("c:", 20);
     node.signal("HUP");
     node.says("stays protected");
+    node.says("never falls");
     eventually(|| prefixes(&node) == json!(["a:", "b:", "c:"]));
     assert_eq!(node.say("CONFIG SET never-evict a:"), "+OK");
-    eventually(|| node.health().contains("the next startup adds it again"));
+    eventually(|| node.health().contains(r#"c:\" is no longer protected"#));
 }
 
 #[test]
@@ -151,7 +164,7 @@ fn when_protected_keys_fill_the_store_producers_get_oom_and_consumers_drain() {
     assert_eq!(count(&node, "page:"), 0);
     let refusal = node.request("PUT", "/v1/keys/session:1", &noise(1, 20_000));
     assert!(refusal.status == 507 && refusal.text().contains("never-evict"), "{}", refusal.text());
-    assert!(node.health().contains("nearly full"));
+    assert!(node.health().contains("or --never-evict keeps"));
     for _ in 0..jobs {
         for command in ["LMOVE queue:jobs queue:active LEFT RIGHT", "LPOP queue:active"] {
             assert!(client.say(command).to_string().starts_with("\"jjj"), "{command}");
@@ -201,8 +214,11 @@ fn a_new_member_without_the_flag_protects_as_primary_and_so_does_its_successor()
     eventually(|| set.iter().all(|node| node.health().contains(EVICTED)));
     set[0].insist("PATCH", "/v1/config", br#"{"never_evict":["session:"]}"#);
     set[2].kill();
-    let primary = &set[set.primary()];
+    let last = set.primary();
+    let primary = &set[last];
     assert_eq!((sessions_after_flood(primary), prefixes(primary)), (SESSIONS, json!(["session:"])));
+    set[last].kill();
+    assert_is_retryable(&set[1 - last]);
 }
 
 #[test]
@@ -221,6 +237,8 @@ fn a_joining_set_protects_the_keys_that_move_to_it_and_changes_the_list_for_all(
     eventually(|| cluster.iter().all(|node| prefixes(node) == json!(["lock:", "queue:", "session:"])));
     cluster[1].insist("PATCH", "/v1/config", br#"{"never_evict":["lock:"]}"#);
     eventually(|| cluster.iter().all(|node| prefixes(node) == json!(["lock:"])));
+    cluster[0].kill();
+    assert_is_retryable(&cluster[1]);
 }
 
 #[test]

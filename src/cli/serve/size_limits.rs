@@ -9,25 +9,10 @@ use crate::{
     settings::Config,
 };
 
-/// Returns the longest key and the longest value: those of the flags, or else those of a start as `redis-server`. Warns of a
-/// setting that cannot take effect.
+/// Returns the longest key and the longest value: those of the flags, or else those of a start as `redis-server`.
 pub(super) fn wanted(node: &Node, config: &Config, is_new: bool) -> (Option<u64>, Option<u64>) {
     let (key, value) = of_redis_server(node, config, is_new);
-    let (key, value) = (config.max_key_size.or(key), config.max_value_size.or(value));
-    let engine = node.engine();
-    for (name, wanted, stored) in [
-        ("--max-key-size", key, engine.max_key_bytes()),
-        ("--max-value-size", value, engine.max_value_bytes()),
-    ] {
-        if wanted.is_some_and(|wanted| wanted < stored as u64) {
-            tracing::warn!(
-                wanted,
-                stored,
-                "{name} is stored with the data and never falls, so the stored limit applies"
-            );
-        }
-    }
-    (key, value)
+    (config.max_key_size.or(key), config.max_value_size.or(value))
 }
 
 /// Programs expect the far higher limits of Redis, so new data gets the maxima. Unlike a flag, `proto-max-bulk-len` does not stop

@@ -151,13 +151,7 @@ impl LiveSettings {
         let obstacle = (!is_stored).then(|| "the primary has not answered yet".to_owned());
         let before =
             std::mem::replace(&mut *self.rule_flags.lock(), RuleFlags { wanted: wanted.clone(), obstacle });
-        if !(&before.wanted.also_never_evict - &wanted.also_never_evict)
-            .is_disjoint(&self.key_rules().never_evict)
-        {
-            tracing::warn!(
-                "a prefix that has left the settings stays protected: remove it with CONFIG SET never-evict"
-            );
-        }
+        self.warn_of_weaker_flags(&before.wanted, &wanted);
         let current = || Some(self.rule_flags.lock()).filter(|flags| flags.wanted == wanted);
         while !is_stored && current().is_some() {
             let stored = self.change_rules(wanted.clone(), None).await;
@@ -169,15 +163,39 @@ impl LiveSettings {
         }
     }
 
+    /// Flags only add to the rules, which an operator who removes or lowers one may not expect.
+    fn warn_of_weaker_flags(&self, before: &RulesChange, flags: &RulesChange) {
+        let rules = self.key_rules();
+        if !(&before.also_never_evict - &flags.also_never_evict).is_disjoint(&rules.never_evict) {
+            tracing::warn!(
+                "a prefix that has left the settings stays protected: remove it with CONFIG SET never-evict"
+            );
+        }
+        for (name, wanted, stored) in [
+            ("--max-key-size", flags.max_key_bytes, rules.max_key_bytes),
+            ("--max-value-size", flags.max_value_bytes, rules.max_value_bytes),
+        ] {
+            if wanted.is_some() && wanted < stored {
+                tracing::warn!(
+                    wanted,
+                    stored,
+                    "{name} is stored with the data and never falls, so the stored limit applies"
+                );
+            }
+        }
+    }
+
     /// Warns of flags that the stored rules lack.
     pub(in crate::node) fn rules_check(&self) -> Option<Check> {
         let (rules, flags) = (self.key_rules(), self.rule_flags.lock());
         let names = Some(rules.altered_by(&flags.wanted)).filter(|names| !names.is_empty())?;
-        let why = match &flags.obstacle {
-            Some(why) => format!("{names} of this node is not stored with the data yet: {why}"),
-            None => format!(
-                "{names} of this node has a value that was removed from the data: change the flag, or the next startup adds it again"
+        let why = match (&flags.obstacle, flags.wanted.also_never_evict.difference(&rules.never_evict).next())
+        {
+            (Some(why), _) => format!("the data does not have this node's {names} yet: {why}"),
+            (None, Some(prefix)) => format!(
+                "the prefix {prefix:?} is no longer protected: remove it from --never-evict, or the next startup adds it again"
             ),
+            (None, None) => format!("the data does not have this node's {names}"),
         };
         Some(("key_rules", Status::Warn, why))
     }

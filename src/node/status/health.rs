@@ -122,7 +122,10 @@ impl HealthMonitor {
         let max = stats.max_bytes?;
         let is_much = |bytes: &u64| *bytes > max / 10 * 9;
         let bytes = is_much(&stats.bytes).then(|| self.unevictable_bytes(stats)).filter(is_much)?;
-        let what = "nearly full of entries that the eviction policy keeps: writes are refused at the limit";
+        let or_flag = if self.live.key_rules().never_evict.is_empty() { "" } else { " or --never-evict" };
+        let what = format!(
+            "nearly full of entries that the eviction policy{or_flag} keeps: writes are refused at the limit"
+        );
         Some(("memory", Status::Warn, format!("{what}, bytes={bytes} max={max}")))
     }
 
