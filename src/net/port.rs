@@ -78,10 +78,6 @@ pub trait Protocol: Send + Sync + 'static {
         std::future::pending()
     }
 
-    /// Runs in each thread when the port begins to stop. [`Stop::begun`] takes a lock at each poll, so a protocol may prefer to
-    /// wake its connections from here.
-    fn begin_stop(_thread: &Self::Thread) {}
-
     /// Runs the thread. An implementation can react to a panic here.
     fn run_thread(&self, run: impl FnOnce()) {
         run();
@@ -145,6 +141,19 @@ impl<P: Protocol> Spawner<P> {
         serve: impl FnOnce(Rc<P::Thread>, Stop) -> F + Send + 'static,
     ) {
         self.send(Dealt::Spawned(Box::new(|thread, stop| Box::pin(serve(thread, stop)))));
+    }
+
+    /// Calls `wake` in each thread when the port begins to stop. [`Stop::begun`] takes a lock at each poll, which is too slow for
+    /// each request.
+    pub fn on_stop(&self, wake: fn(&P::Thread)) {
+        for sender in &self.threads {
+            drop(sender.send(Dealt::Spawned(Box::new(move |thread: Rc<P::Thread>, mut stop: Stop| {
+                Box::pin(async move {
+                    stop.begun().await;
+                    wake(&thread);
+                })
+            }))));
+        }
     }
 
     fn send(&self, dealt: Dealt<P>) {
@@ -325,7 +334,6 @@ impl<P: Protocol> Thread<P> {
         }
         // Closes the connections that still arrive.
         drop(dealt);
-        P::begin_stop(&shared);
         let deadline = Instant::now() + limits.drain_deadline;
         let drained = async { while connections.join_next().await.is_some() {} };
         if timeout_at(deadline, drained).await.is_err() {

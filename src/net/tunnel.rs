@@ -14,6 +14,7 @@ use emberkeep_client::{
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
+use rustix::net::sockopt;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -86,16 +87,24 @@ impl Tunnel {
     fn of(upgraded: Upgraded) -> Tunnel {
         match upgraded.downcast::<TokioIo<TcpStream>>() {
             Ok(plain) => {
-                allow_backpressure(plain.io.inner());
+                prepare(plain.io.inner());
                 Tunnel { stream: Box::new(plain.io.into_inner()), received: plain.read_buf }
             }
             Err(other) => {
                 let tls =
                     other.downcast::<TokioIo<TlsStream<TcpStream>>>().expect("a client uses TCP or TLS");
-                allow_backpressure(tls.io.inner().get_ref().0);
+                prepare(tls.io.inner().get_ref().0);
                 Tunnel { stream: Box::new(tls.io.into_inner()), received: tls.read_buf }
             }
         }
+    }
+}
+
+fn prepare(socket: &TcpStream) {
+    allow_backpressure(socket);
+    // After an ordinary close the system retransmits an abandoned write, which could overwrite later ones when a partition heals.
+    if let Err(error) = sockopt::set_socket_linger(socket, Some(Duration::ZERO)) {
+        tracing::debug!("cannot set SO_LINGER: {error}");
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     replies::marks::REPLY_TOO_LONG,
 };
 
-const READ_ONLY: &str = "READONLY You can't write against a read only replica. Connect to the --primary-port of any node to reach the primary.";
+const READ_ONLY: &str = "READONLY You can't write against a read only replica. Connect to the primary, or start the nodes with --primary-port and use that port.";
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Why a command failed.
@@ -42,7 +42,7 @@ pub enum Fail {
     Moving,
     /// The move of its slot cannot keep up: this write of that many bytes is retried when it is its turn.
     Throttled(usize),
-    /// The first subscription of this node waits for the connections to the other nodes.
+    /// The first subscription of this node waits for the connections to the other nodes, or a login waits for their users.
     Connecting,
     /// `CLIENT PAUSE` holds the command back.
     Paused,

@@ -328,7 +328,7 @@ fn redis_clients_see_roles_and_can_wait_for_replicas() {
     assert_eq!(replica.say("GET k"), "\"v\"");
     assert_eq!(
         replica.say("SET k w"),
-        "-READONLY You can't write against a read only replica. Connect to the --primary-port of any node to reach the primary."
+        "-READONLY You can't write against a read only replica. Connect to the primary, or start the nodes with --primary-port and use that port."
     );
     assert!(replica.say("DEL absent").starts_with("-READONLY"));
     let mut listener = replica.connect();

@@ -35,6 +35,8 @@ use crate::{
 
 /// How long a new client waits for a primary.
 const PRIMARY_WAIT: Duration = Duration::from_secs(5);
+/// A client that has closed its side may have given up after this time. Before, it has only finished sending.
+const GIVES_UP_AFTER: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The interval between two checks of a connection. A failover in a replica set starts one at once.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -45,6 +47,8 @@ const UNSUPPORTED: &str =
     "ERR the release of the primary is too old for --primary-port: upgrade all nodes first";
 const UNENCRYPTED: &str = "ERR this node reaches its primary without TLS, so it relays no encrypted client";
 const NO_MEMBER: &str = "ERR this node only follows a replica set: connect to the --primary-port of a member";
+const CUT_OFF: &str =
+    "ERR this node does not follow its primary, so it relays no client: see /health of this node";
 const REFUSED: &str = "ERR the primary refuses the clients of this node: see /health of this node";
 
 pub(super) struct PrimaryPort {
@@ -106,6 +110,7 @@ impl PrimaryPort {
     /// Waits for a primary, and reports the outcome to the health checks. An error is the reply to the client.
     async fn find_route(&self, stream: &Stream, client: &Client) -> Result<Route, &'static str> {
         let (mut failure, mut has_waited) = (Failure { reply: NO_PRIMARY, cause: None }, false);
+        let begun = Instant::now();
         let attempts = async {
             while failure.reply == NO_PRIMARY {
                 match self.try_route(stream, client).await {
@@ -120,7 +125,9 @@ impl PrimaryPort {
             (timeout(PRIMARY_WAIT, attempts).await.ok().flatten(), self.shared.node.monitor());
         match route {
             // The write of a client that has given up must not overtake its retry.
-            Some(_) if has_waited && has_left(stream) => Err(NO_PRIMARY),
+            Some(_) if (has_waited || begun.elapsed() > GIVES_UP_AFTER) && has_left(stream) => {
+                Err(NO_PRIMARY)
+            }
             Some(route) => {
                 monitor.note_primary_port(None);
                 Ok(route)
@@ -137,6 +144,9 @@ impl PrimaryPort {
         let (node, no_primary) = (&self.shared.node, || Failure { reply: NO_PRIMARY, cause: None });
         if node.role() == Role::Primary {
             return Ok(Route::Here);
+        }
+        if let Some(why) = why_cut_off(node) {
+            return Err(Failure { reply: CUT_OFF, cause: Some(why) });
         }
         let (primary, data_set) =
             primary_of(node).zip(node.engine().data_set().ok()).ok_or_else(no_primary)?;
@@ -168,8 +178,19 @@ impl PrimaryPort {
 
 /// The node that this one follows, while the two are in touch.
 fn primary_of(node: &Node) -> Option<Address> {
-    let upstream = node.upstream().filter(|_| !node.was_removed() && !node.topology().is_detached())?;
+    let upstream = node.upstream().filter(|_| why_cut_off(node).is_none())?;
     matches!(upstream.link, Link::Following | Link::Copying(..)).then_some(upstream.primary)
+}
+
+/// Why this node follows no primary until an operator acts.
+fn why_cut_off(node: &Node) -> Option<String> {
+    match node.upstream().map(|upstream| upstream.link) {
+        _ if node.was_removed() => Some("this node was removed from its replica set".to_owned()),
+        _ if node.topology().is_detached() => Some("this node is a detached copy".to_owned()),
+        // A member repeats a refused copy by itself.
+        Some(Link::Refused(why) | Link::OtherData(why)) if !node.is_member() => Some(why),
+        _ => None,
+    }
 }
 
 fn has_left(stream: &Stream) -> bool {

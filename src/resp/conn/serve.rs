@@ -107,6 +107,9 @@ pub(crate) fn serve_sentinel(
     mut config: Config,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
+    if !node.is_member() {
+        tracing::warn!("--sentinel-port names no primary, because this node is in no replica set");
+    }
     config.server.resp.get_or_insert_default().threads = 1;
     serve_as(true, (listener, Vec::new()), node, requests, (config, RedisConf::default()), tls, None)
         .map(|(port, _)| port)
@@ -139,6 +142,7 @@ fn serve_as(
     let primary_port = PrimaryPort::new(shared.clone(), peer_key);
     let redis = Redis { shared, primary_port, has_first: AtomicBool::new(false), tls };
     let (port, spawner) = Port::serve_spawning("resp", listener, &Arc::new(redis), limits).map_err(failed)?;
+    spawner.on_stop(|thread| thread.redis.shared.clients().iter().for_each(|client| client.stop()));
     for client in early {
         spawner.spawn(move |thread: Rc<Thread>, stop| thread.serve_early(client, stop));
     }
@@ -249,10 +253,6 @@ impl Protocol for Redis {
     async fn serve(thread: Rc<Thread>, stream: Stream, client: SocketAddr, stop: Stop) {
         let (local, via) = thread.entrance(&stream);
         thread.serve(stream, (client, local), via, None, stop).await;
-    }
-
-    fn begin_stop(thread: &Thread) {
-        thread.redis.shared.clients().iter().for_each(|client| client.stop());
     }
 
     /// The group commit, without which no reply would leave. One thread also does the work of the whole port.

@@ -41,6 +41,8 @@ fn wrong_passwords_throttle_the_address_of_the_client_and_not_that_of_the_relay(
     rounds("the throttle").find(|n| {
         connect_from([127, 0, 0, 2], port).say(&format!("AUTH app wrong{n}")).text().contains("too many")
     });
+    // These are more than the throttle has regained meanwhile.
+    (0..10).for_each(|n| check(&mut admin, &[(&format!("AUTH app other{n}"), "-WRONGPASS")]));
     check(&mut admin, &[("AUTH app secret", "+OK")]);
 }
 

@@ -163,12 +163,43 @@ fn a_plain_replica_of_a_set_sends_its_clients_to_the_members() {
 }
 
 #[test]
+fn the_write_of_a_client_that_left_while_its_tunnel_was_opened_does_not_run() {
+    let primary = Node::start(&[]);
+    let (_replica, port) = replica_of(&primary, &primary.site);
+    connected(port, &["SET", "k", "old"]);
+    let relayed = || port.metric("connections{proto=\"redis\"}");
+    eventually(|| relayed() == Some(0.0));
+    primary.signal("STOP");
+    let mut client = port.connect();
+    client.send("SET k abandoned\r\n");
+    client.stream().shutdown(std::net::Shutdown::Write).unwrap();
+    eventually(|| relayed() == Some(1.0));
+    thread::sleep(std::time::Duration::from_secs(1));
+    primary.signal("CONT");
+    assert!(client.next().text().starts_with("LOADING"));
+    assert_eq!(primary.say("GET k"), "\"old\"");
+}
+
+#[test]
+fn a_replica_that_refuses_its_primary_gives_a_lasting_error() {
+    let mut primary = Node::start(&[]);
+    let (replica, port) = replica_of(&primary, &primary.site);
+    primary.kill();
+    primary.lose_disk();
+    primary.serve();
+    eventually(|| reply(port, &["PING"]).starts_with("-ERR this node does not follow its primary"));
+    assert!(replica.health().contains("cannot connect the clients of --primary-port"));
+}
+
+#[test]
 fn a_stop_of_either_end_closes_a_blocked_client_before_the_drain_deadline() {
     let mut primary = Node::start(&[]);
     let (mut replica, port) = replica_of(&primary, &primary.site);
+    let direct = primary.at;
     for node in [&mut replica, &mut primary] {
         let mut worker = connected(port, &["PING"]);
         worker.send("BLPOP q 0\r\n");
+        eventually(|| direct.info("blocked_clients") == "1");
         node.stop();
         assert!(worker.is_closed() && !node.output().contains("drain deadline"));
         node.serve();
