@@ -22,6 +22,8 @@ const TOO_LONG: &str = "long string";
 /// The longest function library whose name is read, and the most names that are kept.
 const LIBRARY_LEN_MAX: u64 = 1 << 20;
 const LIBRARIES_MAX: usize = 100;
+/// The most bytes of all libraries that are loaded, however long a value may be.
+const CODES_BYTES_MAX: u64 = 16 << 20;
 /// Why no part of an append-only file is read.
 pub(crate) const APPEND_ONLY: &str = "it belongs to an append-only file of Redis, whose commands hold the latest writes: start \
                                       the server on it, and import from that server";
@@ -192,7 +194,7 @@ impl<R: Read> Reader<R> {
             }
             [KEY_META] => skip::key_metadata(input)?,
             [FUNCTION] if let Some(codes) = &mut self.codes => {
-                let max = self.value_len_max;
+                let max = CODES_BYTES_MAX;
                 let room = max
                     .checked_sub(self.codes_bytes)
                     .ok_or_else(|| wrong(format!("it has too many functions, bytes_max={max}")))?;

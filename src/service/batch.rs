@@ -273,7 +273,7 @@ impl Room<'_> {
         *len += bytes as u64;
         if *len > self.len_max {
             let what = format!("the values in the reply exceed the limit of a batch, max={}", self.len_max);
-            return Err(Error::new(Code::ValueTooLarge, what));
+            return Err(Error::new(Code::ValueTooLarge, what).naming_value_limit());
         }
         // Each value is in memory twice: by itself, and in the encoded reply.
         if self.budget.extend(share, 2 * *len) { Ok(()) } else { Err(Error::no_room()) }

@@ -31,7 +31,7 @@ use flate2::CrcWriter;
 use super::{Elements, Item, Part, Record, Visit, damaged, failed, file::Source};
 use crate::{
     name::EXPORT_MAGIC,
-    node::error::{Code, Error, Result},
+    node::error::{Code, Error, Result, VALUE_SETTING},
 };
 
 /// The version of a file, which decides whether it may hold collections.
@@ -96,7 +96,7 @@ pub(super) fn read(source: &mut Source, len_max: u64, visit: &mut Visit<'_>) -> 
         }
         if u64::from(len) > len_max {
             return Err(damaged(format!(
-                "a record is too large, record={} len={len} max={len_max}",
+                "a record is too large, record={} len={len} max={len_max} {VALUE_SETTING}",
                 count + 1
             )));
         }

@@ -16,7 +16,7 @@ use serde::{
 };
 
 use super::{Item, Visit, damaged, line::Line, write_line, write_part};
-use crate::node::error::{Code, Error, Result};
+use crate::node::error::{Code, Error, Result, VALUE_SETTING};
 
 /// Writes the items that `entries` yields, and returns the number of keys.
 pub(super) fn write(out: &mut impl Write, entries: impl FnOnce(&mut Visit<'_>) -> Result<()>) -> Result<u64> {
@@ -60,7 +60,7 @@ pub(super) fn read(source: &mut impl Read, len_max: u64, visit: &mut Visit<'_>) 
         (Some(error), _) => Err(error),
         (None, Ok(())) => Ok(()),
         (None, Err(_)) if len.get() > len_max => {
-            Err(damaged(format!("a record is too large, max={len_max}")))
+            Err(damaged(format!("a record is too large, max={len_max} {VALUE_SETTING}")))
         }
         (None, Err(error)) if error.is_io() => Err(unread(&error)),
         (None, Err(error)) => Err(damaged(error)),

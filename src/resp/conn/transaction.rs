@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::{
     net::budget::Share,
-    node::{AckBarrier, Key, messages::Message, transaction::Aborted},
+    node::{AckBarrier, Key, error::VALUE_SETTING, messages::Message, transaction::Aborted},
     resp::{
         acl::{
             command::acl,
@@ -86,7 +86,7 @@ pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
     let max = QUEUE_BYTES_MAX.max(control.shared.node.engine().max_transaction_bytes());
     if queue.bytes > max {
         queue.abort();
-        return Err(Fail::Text(format!("ERR the transaction is too long, max={max}").into()));
+        return Err(Fail::Text(format!("ERR the transaction is too long, max={max} {VALUE_SETTING}").into()));
     }
     if !queue.is_broken {
         if !control.shared.requests.extend(&mut queue.share, queue.bytes as u64) {

@@ -29,6 +29,8 @@ const VERSION: u32 = 1;
 const NAMES_MAX: usize = 5;
 /// Longer names are cut.
 const NAME_CHARS_MAX: usize = 60;
+/// Longer reasons for a refusal are cut.
+const REASON_CHARS_MAX: usize = 120;
 
 /// What the file holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +106,7 @@ impl Counts {
     /// Counts a key that the target refused.
     pub fn refuse(&mut self, db: u32, key: &[u8], why: &str) {
         self.refused += 1;
-        note(&mut self.refused_names, || format!("{}: {}", name(db, key), shortened(why)));
+        note(&mut self.refused_names, || format!("{}: {}", name(db, key), shortened(why, REASON_CHARS_MAX)));
     }
 
     /// All keys that were processed.
@@ -121,12 +123,12 @@ fn note(names: &mut Vec<String>, text: impl FnOnce() -> String) {
 
 /// A key for people, with control characters escaped.
 fn name(db: u32, key: &[u8]) -> String {
-    format!("db{db} \"{}\"", shortened(&String::from_utf8_lossy(key)))
+    format!("db{db} \"{}\"", shortened(&String::from_utf8_lossy(key), NAME_CHARS_MAX))
 }
 
-fn shortened(text: &str) -> String {
-    let mut short: String = text.chars().take(NAME_CHARS_MAX).flat_map(char::escape_debug).collect();
-    if text.chars().nth(NAME_CHARS_MAX).is_some() {
+fn shortened(text: &str, chars_max: usize) -> String {
+    let mut short: String = text.chars().take(chars_max).flat_map(char::escape_debug).collect();
+    if text.chars().nth(chars_max).is_some() {
         short.push('…');
     }
     short

@@ -5,6 +5,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use super::{Connection, refusals::refuse_broken, send::SEND_FROM};
 use crate::{
     net::budget::Share,
+    node::error::VALUE_SETTING,
     resp::{
         client::Blocking,
         command::{control::Control, row::Waits, table::find},
@@ -67,7 +68,8 @@ impl Connection {
             let len = match self.parser.next(rest) {
                 Ok(Some(len)) => len,
                 Ok(None) if rest.len() > self.shared.message_len_max() => {
-                    let what = format!("too big a request, max={}", self.shared.message_len_max());
+                    let what =
+                        format!("too big a request, max={} {VALUE_SETTING}", self.shared.message_len_max());
                     refuse_broken(&Broken::Protocol(what), &mut self.outbox.replies);
                     break Pause::Broken;
                 }
