@@ -2,11 +2,9 @@
 
 use std::{
     fs::File,
-    io::Write,
     net::{Shutdown, SocketAddr},
     path::PathBuf,
     process::Command,
-    time::Duration,
 };
 
 use emberkeep_storage::vfs::{Vfs, os::OsVfs};
@@ -15,7 +13,7 @@ use super::answers::check;
 use crate::support::{
     Node, Security, Site,
     ports::free_address,
-    wait::{rounds, wait_for},
+    wait::{eventually, rounds, wait_for},
     wire::{Client, ValueExt, field_of},
 };
 
@@ -202,13 +200,39 @@ fn a_connection_keeps_its_state_after_the_load_and_one_that_gave_up_writes_nothi
 }
 
 #[test]
-fn the_server_stops_reading_behind_a_request_that_waits() {
-    let node = stuck();
+fn a_long_pipeline_behind_a_request_that_waits_is_refused_and_never_runs() {
+    let mut node = Node::start(&[]);
+    let load = Load::restart(&mut node);
     let mut client = connect(&node);
-    client.send("AUTH pw\r\n");
-    client.stream().set_write_timeout(Some(Duration::from_millis(200))).unwrap();
-    let error = client.stream().write_all("PING\r\n".repeat(10 << 20).as_bytes()).unwrap_err();
-    assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+    client.send(format!("AUTH default pw\r\n{}", "INCR n\r\n".repeat(9000)));
+    assert!(client.next().text().starts_with("LOADING"));
+    assert!(client.is_closed());
+    drop(client);
+    load.finish(&mut node);
+    assert_eq!(node.say("GET n"), "nil");
+}
+
+#[test]
+fn a_password_that_was_revoked_while_a_replica_was_down_reads_no_later_write() {
+    let primary = Site::with(Security::Keys).start("data", &[]);
+    let (mut replica, mut admin) = (primary.start_replica(&[]), primary.connect());
+    check(&mut admin, &[("ACL SETUSER app on >old >kept ~* +@all", "+OK"), ("SET k early", "+OK")]);
+    eventually(|| replica.say("GET k") == "\"early\"");
+    replica.signal("STOP");
+    check(&mut admin, &[("ACL SETUSER app <old", "+OK"), ("SET k late", "+OK")]);
+    let load = Load::restart(&mut replica);
+    let [mut revoked, mut valid] = ["old", "kept"].map(|password| {
+        let mut client = connect(&replica);
+        client.send(format!("ROLE\r\nAUTH app {password}\r\n"));
+        assert_eq!(client.next().items()[0].text(), "slave");
+        client
+    });
+    load.finish(&mut replica);
+    assert_eq!(valid.next().text(), "OK");
+    eventually(|| valid.say("GET k").text() == "late");
+    // A replica that is slow to reach its primary accepts the login, and ends it later.
+    let read = revoked.value().and_then(|_| revoked.command(&["GET", "k"]));
+    assert!(read.ok().is_none_or(|reply| reply.text().starts_with("NOAUTH")));
 }
 
 /// Regression: the port was silent, so a client without a timeout never asked the next sentinel.

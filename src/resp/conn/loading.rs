@@ -1,17 +1,22 @@
 //! The Redis port while the server loads its data: replies `-LOADING`, as redis-server does.
 //!
 //! A client can connect and query the state (`handshake`). `AUTH` waits, because the users are part of the data. When the data is
-//! loaded, the real port takes the connections over (`early`), and runs the requests that have waited. A long request ends its
-//! connection, unless it is behind one that waits.
+//! loaded, the real port takes the connections over (`early`), and runs the requests that have waited.
 
 use std::{
     io,
     net::{SocketAddr, TcpListener},
     rc::Rc,
     sync::Arc,
+    time::Duration,
 };
 
-use tokio::{io::AsyncReadExt, task::unconstrained, time::timeout};
+use tokio::{
+    io::AsyncReadExt,
+    sync::{Semaphore, SemaphorePermit},
+    task::unconstrained,
+    time::timeout,
+};
 
 use super::{
     connection::refuse_broken,
@@ -37,10 +42,12 @@ use crate::{
     sync::Mutex,
 };
 
-/// A connection that holds more bytes of requests reads no further.
+/// A connection with more bytes of unanswered requests is closed. If it only read no further, it would not notice that its client
+/// gives up, and the requests would run after the load, beside their retry.
 const PENDING_LEN_MAX: usize = 64 << 10;
-/// Connections at a time. Further ones wait in the accept queue of the system.
-const CONNECTIONS_MAX: usize = 1000;
+/// Only [`LONG_MAX`] connections may hold more than this.
+const SHORT_LEN_MAX: usize = 4 << 10;
+const LONG_MAX: usize = 256;
 
 /// The state that a port shares with the startup.
 #[derive(Debug)]
@@ -92,12 +99,13 @@ pub(crate) fn serve_loading_on(
     state: Option<Arc<LoadState>>,
     tls: Option<Arc<Tls>>,
 ) -> io::Result<Port> {
-    let connections_max = settings.connections_max.min(CONNECTIONS_MAX);
+    let (connections_max, long) = (settings.connections_max, Semaphore::new(LONG_MAX));
     let limits = Limits { threads: 1, connections_max, drain_deadline: settings.drain_deadline };
-    Port::serve_on("loading", listener, &Arc::new(Loading { settings, renames, state, tls }), limits)
+    Port::serve_on("loading", listener, &Arc::new(Loading { settings, renames, state, long, tls }), limits)
 }
 
 struct Loading {
+    long: Semaphore,
     renames: Renames,
     settings: RespSettings,
     state: Option<Arc<LoadState>>,
@@ -123,7 +131,7 @@ impl Protocol for Loading {
             return;
         }
         let client = EarlyClient { stream, peer, state: EarlyState::default() };
-        let mut connection = Connection { loading: &loading, client, port, is_sending: false };
+        let mut connection = Connection { loading: &loading, client, port, long: None, is_sending: false };
         tokio::select! {
             biased;
             () = stop.begun() => {
@@ -144,6 +152,7 @@ struct Connection<'l> {
     loading: &'l Loading,
     client: EarlyClient,
     port: u16,
+    long: Option<SemaphorePermit<'l>>,
     /// A reply is incomplete, or was the last one, so the connection cannot be taken over.
     is_sending: bool,
 }
@@ -154,22 +163,32 @@ impl Connection<'_> {
         let RespSettings { request_deadline, stall_deadline, .. } = self.loading.settings;
         loop {
             let mut out = Vec::new();
-            match self.answer(&mut out) {
-                None if timeout(request_deadline, self.receive()).await?? => {}
-                None => return Ok(()),
-                Some(Next::Wait) => return self.wait().await,
-                Some(next) => {
-                    self.is_sending = true;
-                    // Yielding in the middle of a reply would lose the connection at the end of the load.
-                    unconstrained(send_all(&mut self.client.stream, &out, stall_deadline)).await?;
-                    if next == Next::Close {
-                        finish(&mut self.client.stream, stall_deadline).await;
-                        return Ok(());
+            let next = match self.answer(&mut out) {
+                None | Some(Next::Wait) if !self.may_hold() => self.refuse(&mut out),
+                waiting @ (None | Some(Next::Wait)) => {
+                    let is_partial = waiting.is_none() && !self.client.state.pending.is_empty();
+                    let deadline = if is_partial { request_deadline } else { Duration::MAX };
+                    if timeout(deadline, self.receive()).await?? {
+                        continue;
                     }
-                    self.is_sending = false;
+                    return Ok(());
                 }
+                Some(next) => next,
+            };
+            self.is_sending = true;
+            // Yielding in the middle of a reply would lose the connection at the end of the load.
+            unconstrained(send_all(&mut self.client.stream, &out, stall_deadline)).await?;
+            if next == Next::Close {
+                finish(&mut self.client.stream, stall_deadline).await;
+                return Ok(());
             }
+            self.is_sending = false;
         }
+    }
+
+    fn refuse(&self, out: &mut Vec<u8>) -> Next {
+        Reply::new(out, self.client.state.handshake.proto()).error(&LOADING.to_string());
+        Next::Close
     }
 
     /// Returns false if the client has closed the connection.
@@ -180,14 +199,13 @@ impl Connection<'_> {
         Ok(len > 0)
     }
 
-    /// Returns only if the client gives up. Its requests must not run then, because they could overtake its retry.
-    async fn wait(&mut self) -> io::Result<()> {
-        while self.client.state.pending.len() <= PENDING_LEN_MAX {
-            if !self.receive().await? {
-                return Ok(());
-            }
+    /// Whether the connection may keep its pending bytes.
+    fn may_hold(&mut self) -> bool {
+        let len = self.client.state.pending.len();
+        if len > SHORT_LEN_MAX && self.long.is_none() {
+            self.long = self.loading.long.try_acquire().ok();
         }
-        std::future::pending().await
+        len <= if self.long.is_some() { PENDING_LEN_MAX } else { SHORT_LEN_MAX }
     }
 
     /// Answers the first pending request. `None`: it is incomplete.
@@ -196,11 +214,8 @@ impl Connection<'_> {
         let mut parser = Parser::new(usize::MAX >> 1);
         let (len, state) = match (parser.next(pending), &self.loading.state) {
             (Ok(Some(len)), Some(state)) => (len, state),
-            (Ok(None), _) if pending.len() <= PENDING_LEN_MAX => return None,
-            (Ok(_), _) => {
-                Reply::new(out, handshake.proto()).error(&LOADING.to_string());
-                return Some(Next::Close);
-            }
+            (Ok(Some(_)), None) => return Some(self.refuse(out)),
+            (Ok(None), _) => return None,
             (Err(broken), _) => {
                 refuse_broken(&broken, out);
                 return Some(Next::Close);

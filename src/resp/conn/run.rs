@@ -14,7 +14,7 @@ use crate::{
         acl::{command::acl, permission},
         client::{Blocking, Client},
         command::{
-            admin::client::only_listens,
+            admin::{client::only_listens, link::COPYING},
             control::Control,
             flag::Flag,
             keys::Keys,
@@ -339,7 +339,7 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
         return Err(routing::to_primary(shared, command, args));
     }
     if command.reads_keys() && shared.node.is_incomplete() {
-        return Err(Fail::text("LOADING this node still copies the data of its replica set"));
+        return Err(COPYING);
     }
     Ok(())
 }

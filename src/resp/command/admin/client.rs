@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     clients::{kill, list},
+    link::{COPYING, expects_users},
     tracking,
     waiting::millis,
 };
@@ -49,10 +50,13 @@ pub fn ping(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         return Err(Fail::arity("ping"));
     }
     // As in Redis, so that the health check of a load balancer fails.
-    if !control.shared.is_sentinel
-        && let Some(cause) = control.shared.node.engine().halt_cause()
-    {
-        return Err(Error::new(Code::WalWriteFailed, cause.to_string()).into());
+    if !control.shared.is_sentinel {
+        if let Some(cause) = control.shared.node.engine().halt_cause() {
+            return Err(Error::new(Code::WalWriteFailed, cause.to_string()).into());
+        }
+        if control.shared.node.is_incomplete() && !control.shared.node.was_removed() {
+            return Err(COPYING);
+        }
     }
     match args.get(1) {
         _ if control.session.listens_only() => {
@@ -105,11 +109,16 @@ pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 
 fn log_in(control: &mut Control<'_>, user: &[u8], password: &[u8]) -> Done {
     let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
+    // Read first, because the users may arrive meanwhile. A client of a sentinel is better off at the next one.
+    let may_wait = !control.shared.is_sentinel && expects_users(&control.shared.node);
     let pass = control.shared.node.access().log_in(
         str::from_utf8(user).unwrap_or_default(),
         password,
         control.session.client.peer.ip(),
     );
+    if pass.is_err() && may_wait {
+        return Err(Fail::Connecting);
+    }
     let pass = pass.inspect_err(|_| {
         let refusal =
             Refusal { reason: "auth", context: "toplevel", object: "AUTH".into(), user: kept(user) };

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt::Write as _, net::IpAddr, sync::Arc};
 
 use emberkeep_client::{Address, SLOTS, slot_of};
 
+use super::link::COPYING;
 use crate::{
     node::replication::{Advertised, ReplicaSet, view::Cause},
     placement::{Map, Placement, Set},
@@ -80,7 +81,7 @@ pub fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Repl
         && shared.node.is_incomplete()
         && shared.node.placement().is_none()
     {
-        return Err(Fail::text("LOADING this node still copies the data of its replica set"));
+        return Err(COPYING);
     }
     // The map learns of a new primary only through the first set, which may have none itself.
     if let Some(own) = placement.map.sets.get_mut(&placement.own).filter(|_| !members.is_empty()) {

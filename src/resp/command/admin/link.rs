@@ -10,8 +10,10 @@ use crate::{
         error::Code,
         replication::{Advertised, Link},
     },
-    resp::wire::reply::Reply,
+    resp::{fail::Fail, wire::reply::Reply},
 };
+
+pub const COPYING: Fail = Fail::text("LOADING this node still copies the data of its replica set");
 
 /// The default is the link of a replica that has never known a primary.
 #[derive(Debug, Default)]
@@ -102,6 +104,15 @@ impl LinkReport {
 pub fn is_loading(node: &Node) -> bool {
     node.is_incomplete() && !node.was_removed()
         || node.count(0).is_err_and(|error| error.code() == Code::Recovering)
+}
+
+/// Whether this member lacks the users of its set, and can expect them from its primary.
+pub fn expects_users(node: &Node) -> bool {
+    // A new member knows no primary between two attempts to copy. It learns the members when one succeeds.
+    let is_new = || node.is_member() && node.replica_set().members.is_empty();
+    node.access().awaits_users()
+        && (node.upstream().is_some() || is_new())
+        && node.engine().halt_cause().is_none()
 }
 
 /// The Redis port of a node; port 0 if it has none.

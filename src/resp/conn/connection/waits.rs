@@ -2,7 +2,9 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::{
+    io::Interest,
     net::TcpStream,
     time::{Instant, timeout_at},
 };
@@ -12,7 +14,7 @@ use crate::{
     node::{Key, READY_WAIT, messages::Reception},
     resp::{
         client::Blocking,
-        command::row::Waits,
+        command::{admin::link::expects_users, row::Waits},
         conn::blocked::Blocked,
         fail::{Block, Fail},
         wire::{
@@ -24,6 +26,8 @@ use crate::{
 
 /// The interval between two checks for the owner of a key.
 const OWNER_POLL: Duration = Duration::from_millis(1);
+/// The interval between two checks whether the users have arrived.
+const USERS_POLL: Duration = Duration::from_millis(100);
 /// How long a write leaves the elements of its keys to clients that have waited for them.
 const BEHIND_MAX: Duration = Duration::from_millis(100);
 
@@ -91,6 +95,9 @@ impl Connection {
             Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
             Fail::Throttled(bytes) => Box::pin(self.wait_for_turn(bytes)).await?,
             Fail::NeedsUpgrade => self.upgrade().await,
+            Fail::Connecting if matches!(self.runner.last_command(), "auth" | "hello") => {
+                Box::pin(self.wait_for_users()).await?
+            }
             Fail::Connecting => self.wait_for_other_nodes().await,
             Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
             _ => self.wait_for_owner().await,
@@ -171,6 +178,25 @@ impl Connection {
         }
         self.no_room_since = None;
         self.refuse_next(Fail::Moving);
+    }
+
+    /// Holds a login back while this member copies the data, which has the users.
+    async fn wait_for_users(&mut self) -> Result<(), End> {
+        while expects_users(&self.shared.node) {
+            tokio::select! {
+                biased;
+                () = self.session.client.killed() => return Err(End::Done),
+                () = self.session.client.stopping() => return Err(End::Done),
+                () = tokio::time::sleep(USERS_POLL) => {}
+            }
+            // Unlike a peek, this sees a close behind further requests.
+            if let Some(ready) = self.stream.socket().ready(Interest::READABLE).now_or_never()
+                && ready?.is_read_closed()
+            {
+                return Err(End::Done);
+            }
+        }
+        self.check_lease().await
     }
 
     async fn wait_for_other_nodes(&self) {
