@@ -9,8 +9,9 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf},
     net::TcpStream,
     time::timeout,
 };
@@ -40,6 +41,11 @@ impl Stream {
             Stream::Plain(socket) => socket,
             Stream::Tls(tls) => tls.get_mut().0,
         }
+    }
+
+    /// Whether the client has closed its side. Unlike a peek, this sees a close behind unread requests.
+    pub(crate) fn is_read_closed(&self) -> bool {
+        matches!(self.socket().ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
     }
 
     /// Moves the socket to the runtime of this thread. Its events then no longer wake the thread that accepted it.

@@ -13,7 +13,6 @@ use std::{sync::Arc, time::Duration};
 use emberkeep_client::{Address, PeerKey};
 use futures_util::FutureExt;
 use tokio::{
-    io::Interest,
     sync::Semaphore,
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -125,7 +124,7 @@ impl PrimaryPort {
             (timeout(PRIMARY_WAIT, attempts).await.ok().flatten(), self.shared.node.monitor());
         match route {
             // The write of a client that has given up must not overtake its retry.
-            Some(_) if (has_waited || begun.elapsed() > GIVES_UP_AFTER) && has_left(stream) => {
+            Some(_) if (has_waited || begun.elapsed() > GIVES_UP_AFTER) && stream.is_read_closed() => {
                 Err(NO_PRIMARY)
             }
             Some(route) => {
@@ -191,10 +190,6 @@ fn why_cut_off(node: &Node) -> Option<String> {
         Some(Link::Refused(why) | Link::OtherData(why)) if !node.is_member() => Some(why),
         _ => None,
     }
-}
-
-fn has_left(stream: &Stream) -> bool {
-    matches!(stream.socket().ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
 }
 
 /// Kills a client when `end` comes, unless the result is dropped before. A task of its own is not polled at each request.

@@ -2,9 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use futures_util::FutureExt;
 use tokio::{
-    io::Interest,
     net::TcpStream,
     time::{Instant, timeout_at},
 };
@@ -189,10 +187,7 @@ impl Connection {
                 () = self.session.client.stopping() => return Err(End::Done),
                 () = tokio::time::sleep(USERS_POLL) => {}
             }
-            // Unlike a peek, this sees a close behind further requests.
-            if let Some(ready) = self.stream.socket().ready(Interest::READABLE).now_or_never()
-                && ready?.is_read_closed()
-            {
+            if self.stream.is_read_closed() {
                 return Err(End::Done);
             }
         }
