@@ -16,7 +16,7 @@ from pathlib import Path
 
 from servers import Connection, Server, answers
 
-from .setup import TARGET, TOOLS, VALKEY, Failed, Options, Setup, output_of
+from .setup import HAPROXY, ROOT, TARGET, TOOLS, VALKEY, Failed, Options, Setup, output_of
 
 STARTUP_SECONDS = 60
 
@@ -61,12 +61,17 @@ class Deployment:
         # Not /tmp, which is often in memory.
         self.dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="benchmark-", dir=TARGET)))
         self.nodes: list[Node] = []
-        ports = free_ports(2 * setup.nodes)
-        pairs = list(zip(ports[::2], ports[1::2], strict=True))
-        if binary:
-            self.primary = self.start_emberkeep(binary, pairs)
+        ports = free_ports(3 * setup.nodes)
+        pairs, relays = list(zip(ports[::3], ports[1::3], strict=True)), dict(zip(ports[::3], ports[2::3], strict=True))
+        is_relayed = setup.peer == "haproxy"
+        if binary or is_relayed:
+            self.primary = self.start_emberkeep(binary or options.binary, pairs, relays if binary and is_relayed else {})
         else:
             self.primary = self.start_etcd(pairs) if setup.peer == "etcd" else self.start_valkey(pairs)
+        # The Redis port of the load.
+        self.port = next(relays[node.port] for node in self.nodes if node is not self.primary) if is_relayed else self.primary.port
+        if is_relayed and not binary:
+            self.start_haproxy()
 
     def connect(self) -> Connection:
         connection = Connection(self.primary.port)
@@ -98,7 +103,7 @@ class Deployment:
         self.nodes.append(Node(command, port, http_port, self.dir / f"{port}.log"))
         self.stack.callback(self.nodes[-1].kill)
 
-    def start_emberkeep(self, binary: Path, ports: list[tuple[int, int]]) -> Node:
+    def start_emberkeep(self, binary: Path, ports: list[tuple[int, int]], primary_ports: dict[int, int]) -> Node:
         setup, flags = self.setup, ["--max-memory", "8GiB"]
         flags += ["--fsync", setup.fsync, "--checkpoint-size", "1TiB", "--max-replay", "1TiB"] if setup.fsync else ["--memory-only"]
         flags += ["--fsync-interval", "1s"] if setup.fsync == "interval" else []
@@ -108,6 +113,7 @@ class Deployment:
             flags += ["--compress-min-gain", str(setup.min_gain)]
         for port, http_port in ports:
             own = ["--resp-port", port, "--port", http_port, "--node-id", http_port, "--data-dir", self.dir / str(port)]
+            own += ["--primary-port", primary_ports[port]] if primary_ports else []
             self.start([binary, *own, *flags], port, http_port)
         self.wait_until("readiness", lambda: all(node.request("GET", "/readyz") is not None for node in self.nodes))
         return self.find_primary(lambda node: node.info("replication")["role"] == "master")
@@ -139,6 +145,14 @@ class Deployment:
             return "leader" in status and status["leader"] == status["header"]["member_id"]
 
         return self.find_primary(leads)
+
+    def start_haproxy(self) -> None:
+        output_of(ROOT / ".ci/install", "haproxy")
+        (config := self.dir / "haproxy.cfg").write_text(
+            f"listen cache\nbind 127.0.0.1:{self.port}\nmode tcp\nserver primary 127.0.0.1:{self.primary.port}\n"
+        )
+        self.start([HAPROXY, "-db", "-n", 400, "-f", config], self.port, 0)
+        self.wait_until("HAProxy", lambda: answers(self.port))
 
     def find_primary(self, leads: Callable[[Node], bool]) -> Node:
         self.wait_until("a primary", lambda: sum(map(leads, self.nodes)) == 1)

@@ -63,7 +63,7 @@ class Strings:
 
     def generate(self, servers: Deployment, *extra: object) -> Sample:
         node, is_http = servers.primary, self.http and servers.product == "emberkeep"
-        flags = ["--url", f"http://127.0.0.1:{node.http_port}" if is_http else f"redis://127.0.0.1:{node.port}", "--threads", 1]
+        flags = ["--url", f"http://127.0.0.1:{node.http_port}" if is_http else f"redis://127.0.0.1:{servers.port}", "--threads", 1]
         flags += ["--values", self.kind, "--size", self.size, "--keys", self.keys, "-c", self.clients, "--read", int(self.reads)]
         flags += ["--zipf", 0.99] if self.zipf else []
         report = json.loads(output_of(servers.options.generator, "bench", "--json", *flags, *extra))
@@ -105,7 +105,7 @@ class Commands:
         words = shlex.split(self.line.replace("#", "__rand_int__"))
         if self.script:
             words = ["EVALSHA", servers.connect().bulk("SCRIPT", "LOAD", self.script).decode(), *words]
-        flags = ["-p", servers.primary.port, "-c", self.clients, "-P", self.pipeline, "-r", self.keys, "-d", self.size, limit, amount]
+        flags = ["-p", servers.port, "-c", self.clients, "-P", self.pipeline, "-r", self.keys, "-d", self.size, limit, amount]
         before = misses(servers)
         output = output_of(VALKEY / "valkey-benchmark", *flags, *extra, "--csv", "--", *words)
         if self.reads and (missing := misses(servers) - before):

@@ -79,6 +79,9 @@ def replica_sets() -> Iterator[Group]:
     yield Group("quorum/json/10k", QUORUM, {"get-zipf": replace(write, reads=True, zipf=True), "set": write}, write.fill)
     yield Group("quorum/random/1m", QUORUM, {"set": strings("random", "1m")})
     yield Group("etcd", replace(QUORUM, peer="etcd"), {f"put-{clients}x1": partial(http_puts, clients) for clients in (1, 64)})
+    relayed, write = replace(QUORUM, peer="haproxy"), replace(strings("random", "100k"), keys=200)
+    yield Group("haproxy", relayed, shapes("get", GET, (1, 1), (50, 1), (50, 16)) | shapes("set", SET, (50, 1), (50, 16)), SET.fill)
+    yield Group("haproxy/random/100k", relayed, {"get": replace(write, reads=True)}, write.fill)
     yield Group("failover", QUORUM, {"kill": scenarios.failover}, restarts=True, has_peer=False)
 
 

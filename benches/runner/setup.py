@@ -10,6 +10,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 VALKEY = TARGET / "tools/valkey9/bin"
 TOOLS = TARGET / "tools/benchmarks"
+HAPROXY = Path("/usr/sbin/haproxy")
 # zstd has the version that the server links.
 PACKAGES = "etcd=3.4.16 wrk zstd=1.5.7"
 
@@ -34,7 +35,8 @@ class Setup:
     # `None`: no persistence.
     fsync: Literal["always", "interval"] | None
     nodes: int = 1
-    peer: Literal["valkey", "etcd"] = "valkey"
+    # `haproxy`: both sides are Emberkeep. Our clients use the primary port of a follower, and theirs HAProxy before the primary.
+    peer: Literal["valkey", "etcd", "haproxy"] = "valkey"
     # `None`: the server's default.
     min_gain: int | None = None
 
