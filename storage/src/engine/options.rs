@@ -64,7 +64,8 @@ impl OpenOptions {
     }
 
     /// Lets the configuration of the data set raise [`Settings::max_key_bytes`] and [`Settings::max_value_bytes`]. `sizes_of` reads
-    /// these two from it, and must depend on nothing else. Lower values are ignored. Longer keys need segments of at least 64 KiB.
+    /// these two from it, and must depend on nothing else. Lower values are ignored. Longer keys need segments and a staging
+    /// buffer of at least 64 KiB.
     #[must_use]
     pub fn size_limits(self, sizes_of: fn(config: &[u8]) -> (usize, usize)) -> OpenOptions {
         OpenOptions { sizes_of: Some(sizes_of), ..self }

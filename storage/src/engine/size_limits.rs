@@ -13,8 +13,8 @@ use crate::{
 /// Reads the longest key and the longest value, in bytes, from the configuration of the data set.
 pub(super) type SizesOf = fn(config: &[u8]) -> (usize, usize);
 
-/// A shorter segment has no room for the removal of the longest key beside a write.
-const SEGMENT_BYTES_MIN: u64 = 4 * KEY_LEN_MAX as u64;
+/// A shorter segment or staging buffer has no room for the removal of the longest key beside a write.
+const ROOM_BYTES_MIN: u64 = 4 * KEY_LEN_MAX as u64;
 /// The room that a transaction has beside its long values.
 const OVERHEAD: usize = 1 << 20;
 
@@ -47,7 +47,8 @@ impl SizeLimits {
     /// The longest key that any configuration can allow. Permits count with it, because the limit may rise while one is held.
     #[inline]
     pub(super) fn key_ceiling(&self, settings: &Settings) -> usize {
-        let can_rise = self.sizes_of.is_some() && settings.segment_bytes >= SEGMENT_BYTES_MIN;
+        let can_rise =
+            self.sizes_of.is_some() && settings.segment_bytes.min(settings.staging_bytes) >= ROOM_BYTES_MIN;
         if can_rise { KEY_LEN_MAX } else { settings.max_key_bytes }
     }
 
