@@ -45,6 +45,8 @@ pub struct About {
     pub primary: (String, u16),
     /// A replica is connected to its primary.
     pub follows: bool,
+    /// A replica reports that it neither follows its primary nor copies from it.
+    pub has_lost_primary: bool,
     /// The identity that all copies of an Emberkeep's data share; empty if it has none.
     pub data_set: String,
 }
@@ -348,7 +350,10 @@ impl About {
                 "role" => self.is_replica = value == "slave",
                 "master_host" => value.clone_into(&mut self.primary.0),
                 "master_port" => self.primary.1 = value.parse().unwrap_or(0),
-                "master_link_status" => self.follows = value == "up",
+                "master_link_status" => {
+                    (self.follows, self.has_lost_primary) = (value == "up", value == "down")
+                }
+                "master_sync_in_progress" => self.has_lost_primary &= value == "0",
                 _ => {}
             }
             let db = name.strip_prefix("db").and_then(|db| db.parse().ok());

@@ -329,7 +329,7 @@ fn shards(connection: &mut Connection, seed: &Address, about: &About) -> Result<
     }
     Ok(Shards::of_one(match &about.primary {
         // During an election a follower still names the old primary.
-        (host, port @ 1..) if about.is_replica && about.follows => {
+        (host, port @ 1..) if about.is_replica && !about.has_lost_primary => {
             NodeAddress::new(host, *port).encrypted(seed.is_encrypted)
         }
         _ => seed.place(),
