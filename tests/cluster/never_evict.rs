@@ -150,7 +150,7 @@ fn settings_only_add_prefixes_and_health_warns_of_one_that_would_return() {
     node.says("never falls");
     eventually(|| prefixes(&node) == json!(["a:", "b:", "c:"]));
     assert_eq!(node.say("CONFIG SET never-evict a:"), "+OK");
-    eventually(|| node.health().contains(r#"c:\" is no longer protected"#));
+    eventually(|| node.health().contains("--never-evict is no longer protected"));
 }
 
 #[test]

@@ -189,13 +189,15 @@ impl LiveSettings {
     pub(in crate::node) fn rules_check(&self) -> Option<Check> {
         let (rules, flags) = (self.key_rules(), self.rule_flags.lock());
         let names = Some(rules.altered_by(&flags.wanted)).filter(|names| !names.is_empty())?;
-        let why = match (&flags.obstacle, flags.wanted.also_never_evict.difference(&rules.never_evict).next())
-        {
-            (Some(why), _) => format!("the data does not have this node's {names} yet: {why}"),
-            (None, Some(prefix)) => format!(
-                "the prefix {prefix:?} is no longer protected: remove it from --never-evict, or the next startup adds it again"
-            ),
-            (None, None) => format!("the data does not have this node's {names}"),
+        let why = match &flags.obstacle {
+            Some(why) => format!("the data does not have this node's {names} yet: {why}"),
+            None if flags.wanted.also_never_evict.is_subset(&rules.never_evict) => {
+                format!("the data does not have this node's {names}")
+            }
+            // Health needs no key, so it names no prefix.
+            None => "a prefix of this node's --never-evict is no longer protected: remove those that CONFIG GET never-evict \
+                     lacks, or the next startup adds them again"
+                .to_owned(),
         };
         Some(("key_rules", Status::Warn, why))
     }
