@@ -217,7 +217,7 @@ step_differential() {
   # Only now, because Valkey's package also has the names of Redis.
   conda_tools valkey9
   EMBERKEEP_DIFFERENTIAL_ROUNDS=${DIFFERENTIAL_ROUNDS:-10} \
-    some_tests "${server_tests[@]}" -- --ignored differential::collections differential::scripts
+    some_tests "${server_tests[@]}" -- --ignored differential::collections differential::scripts resp::states
 }
 
 # Every tool on two sets while slots move. `cargo test` has the other topologies.

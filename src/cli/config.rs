@@ -184,7 +184,14 @@ mod tests {
             let matches = ServeFlags::augment_args(Command::new("emberkeep")).get_matches_from(argv);
             ServeFlags::from_arg_matches(&matches).unwrap().config().unwrap()
         };
-        assert_eq!(config(&argv), Config { has_eviction: true, ..config(&argv[..1]) });
+        // Without these flags, the limits of the engine apply.
+        let engine = config(&argv[..1]).server.engine;
+        let [max_key_size, max_value_size] =
+            [engine.max_key_bytes, engine.max_value_bytes].map(|max| Some(max as u64));
+        assert_eq!(
+            config(&argv),
+            Config { has_eviction: true, max_key_size, max_value_size, ..config(&argv[..1]) }
+        );
     }
 
     #[test]

@@ -265,9 +265,9 @@ settings! {
     /// with commas
     Memory "never-evict" "PREFIX" .list(), parse_prefix, field never_evict: Option<Vec<String>> = None,
         set |c, prefix| c.never_evict.get_or_insert_default().push(prefix);
-    /// Maximum size of a value, up to 64MiB. It is stored with the data, and never falls [default: 16MiB]
+    /// Maximum size of a value, from 16MiB to 64MiB. It is stored with the data, and never falls [default: 16MiB]
     Memory "max-value-size" "SIZE", parse_value_size, field max_value_size: Option<u64> = None;
-    /// Maximum size of a key, up to 16KiB. It is stored with the data, and never falls [default: 4KiB]
+    /// Maximum size of a key, from 4KiB to 16KiB. It is stored with the data, and never falls [default: 4KiB]
     Memory "max-key-size" "SIZE", parse_key_size, field max_key_size: Option<u64> = None;
     /// Keep at most this much of the data in memory, such as 1GiB or 60%, and the other values on an SSD. --max-memory still
     /// limits all data [default: none]

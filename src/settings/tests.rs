@@ -7,7 +7,8 @@ use clap::{Command, builder::PossibleValue};
 use super::{ROWS, table::read};
 
 /// Every flag without a list of choices accepts one of these values.
-const SAMPLES: [&str; 8] = ["7", "1", "7MiB", "2..3", "127.0.0.2", "http://a.example:1", "Ex", "lru"];
+const SAMPLES: [&str; 10] =
+    ["7", "1", "7MiB", "7KiB", "17MiB", "2..3", "127.0.0.2", "http://a.example:1", "Ex", "lru"];
 
 /// Returns what the setters store for these arguments, or `None` if a parser refuses them.
 fn stored(argument: Option<String>) -> Option<String> {
