@@ -44,7 +44,7 @@ impl SizeLimits {
         self.key_bytes.load(Relaxed).min(self.key_ceiling(settings)).max(settings.max_key_bytes)
     }
 
-    /// The longest key that any configuration can allow. Permits count with it, because the limit may rise while one is held.
+    /// The longest key that any configuration can allow.
     #[inline]
     pub(super) fn key_ceiling(&self, settings: &Settings) -> usize {
         let can_rise =

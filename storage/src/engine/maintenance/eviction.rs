@@ -38,13 +38,15 @@ pub(crate) const LARGE_NEED: u64 = 64 << 10;
 impl Core {
     /// Log bytes of the removals that a write may cause under its own lock: of one expired entry and
     /// of one batch of victims. A write whose key exceeds the limit of the settings has room for only one of the two.
+    ///
+    /// The limit of keys may rise before the stripe is locked. A permit with an outdated allowance must not evict.
     pub(crate) fn removal_allowance(&self) -> u64 {
         let one =
             |key_len: usize| frame::disk_len(key_len + REMOVAL_KEYS_MAX + 2 * REMOVAL_KEY_OVERHEAD) as u64;
         // The batch takes two frames if some of it are copies of entries that another data set serves. The part for the expired
         // entry has room for the second header.
         const { assert!(REMOVAL_KEYS_MAX > 2 * frame::HEADER_LEN, "a header fits beside one key") };
-        one(self.settings.max_key_bytes) + one(self.config.sizes.key_ceiling(&self.settings))
+        one(self.settings.max_key_bytes) + one(self.config.sizes.key(&self.settings))
     }
 
     /// Evicts from this stripe until there is room, or one batch of victims is gone, or nothing
@@ -149,9 +151,13 @@ impl Core {
         // A batch from each in turn, so that a large entry does not empty whole stripes.
         while std::mem::take(&mut evicted) {
             for other in (1..=count).map(|i| (own + i) % count) {
-                let mut permit = self.wal.admit(0, self.removal_allowance(), Urgency::Write)?;
+                let allowance = self.removal_allowance();
+                let mut permit = self.wal.admit(0, allowance, Urgency::Write)?;
                 let mut freed = Vec::new();
                 let mut stripe = self.index.lock(other);
+                if allowance < self.removal_allowance() {
+                    continue;
+                }
                 stripe.reap(self.committed());
                 let before = stripe.len();
                 if self.evict_here(&mut stripe, &mut permit, need, self.timeline.now(), &mut freed) {
