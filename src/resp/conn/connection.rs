@@ -105,8 +105,6 @@ struct Connection {
     backlog: Option<Box<Backlog>>,
     /// When the reply with the last of its tickets was sent.
     popped_at: Option<Instant>,
-    /// The reports that the relaying member has sent since that reply, and the time after which the next one counts.
-    relay_reports: Option<(u8, Instant)>,
 }
 
 /// Serves a client until either side closes the connection, or the server stops. The client must have registered this task.
@@ -138,7 +136,6 @@ pub async fn run(
         loaded: None,
         backlog: None,
         popped_at: None,
-        relay_reports: None,
         shared: shared.clone(),
     };
     if let Some(early) = early {
@@ -196,7 +193,7 @@ impl Connection {
                     self.work().await?;
                     if self.session.tickets.len() > tickets {
                         // A later pop of a pipeline gets the whole time to arrive.
-                        (self.popped_at, self.relay_reports) = (None, None);
+                        self.popped_at = None;
                     }
                 }
                 Event::NoMemory => {
@@ -213,7 +210,7 @@ impl Connection {
                     self.take_pushes(push)?;
                     self.flush(Until::Sent).await?;
                 }
-                Event::Delivered => self.settle_if_relayed(),
+                Event::Delivered => self.settle(),
                 Event::Killed => return Err(End::Done),
                 Event::TooLate => return Err(End::Stalled),
             }

@@ -110,20 +110,18 @@ fn jobs_that_were_popped_into_a_frozen_follower_come_back() {
     });
 }
 
+/// Regression: Celery waited for its second connection, which led to a frozen follower, and then dropped the job.
 #[test]
-fn a_pop_through_a_working_follower_counts_as_delivered_without_another_request() {
-    let (set, ports) = start(Cluster::plan(&Site::new(), &[3], &["--redeliver=q", "--memory-only"]));
-    // After an election or with late reports the job comes back, so this may need several rounds.
-    rounds("a delivery").find(|round| {
-        let primary = set.primary();
-        let port = ports[others(primary)[0]];
-        connected(port, &["DEL", "q"]);
-        connected(port, &["RPUSH", "q", "job"]);
-        let worker = connected(port, &["LPOP", "q"]);
-        thread::sleep(std::time::Duration::from_secs(3 << *round));
-        drop(worker);
-        reply(port, &["BLPOP", "q", "0.5"]).starts_with("nil")
-    });
+fn only_the_next_request_confirms_a_pop_even_on_the_primary() {
+    let mut node = Node::new(&["--redeliver=q"]);
+    let port = add_port(&mut node);
+    node.serve();
+    let (mut worker, mut direct) = (port.connect(), node.connect());
+    check(&mut worker, &[("RPUSH q a b", ":2"), ("LPOP q", "\"a\""), ("LPOP q", "\"b\"")]);
+    // The wait is longer than the delivery on the Redis port.
+    check(&mut direct, &[("BLPOP q 1.5", "nil")]);
+    drop(worker);
+    check(&mut direct, &[("BLPOP q 20", "[\"q\", \"b\"]"), ("LLEN q", ":0")]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::{future::poll_fn, io, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::Connection;
+use super::{Connection, Via};
 use crate::{
     net::budget::{Budget, Share},
     node::READY_WAIT,
@@ -39,6 +39,7 @@ impl Connection {
     pub(super) async fn next(&mut self) -> Event {
         let Connection {
             stream,
+            via,
             session,
             parser,
             pending,
@@ -53,7 +54,10 @@ impl Connection {
         } = self;
         // One deadline covers the completion of a request and the authentication.
         *begun = (!pending.is_empty() && blocked.is_none()).then(|| begun.unwrap_or_else(Instant::now));
-        *popped_at = (!session.tickets.is_empty()).then(|| popped_at.unwrap_or_else(Instant::now));
+        // On the primary port, silence proves no delivery. The reply may be stuck in a frozen node, and so may another connection
+        // on which the worker records its job.
+        *popped_at = (!session.tickets.is_empty() && *via == Via::RedisPort)
+            .then(|| popped_at.unwrap_or_else(Instant::now));
         let is_keyless = !session.has_pass(shared);
         let must_log_in = is_keyless && !session.is_admitted(shared);
         *keyless_since = must_log_in.then(|| keyless_since.unwrap_or_else(Instant::now));

@@ -8,7 +8,7 @@ use std::{
     task::Poll,
 };
 
-use tokio::{io::AsyncWrite, time::Instant};
+use tokio::io::AsyncWrite;
 
 use super::{Connection, End, Via};
 use crate::{
@@ -108,33 +108,9 @@ impl Connection {
 
     /// Notes that the replies with popped elements have left, unless some still wait.
     pub(super) fn settle(&mut self) {
-        (self.popped_at, self.relay_reports) = (None, None);
+        self.popped_at = None;
         if self.backlog.is_none() {
             Redelivery::settle(&self.shared.node, &mut self.session.tickets);
-        }
-    }
-
-    /// Settles the pops of a silent client, unless their reply may be stuck in the node that relays it. Otherwise the wait for
-    /// the delivery begins again.
-    ///
-    /// A member must report in two different waits. After one report it might have frozen before it copied the reply, or have
-    /// just thawed and be about to close the tunnel.
-    pub(super) fn settle_if_relayed(&mut self) {
-        let Some(since) = self.popped_at.take() else { return };
-        let is_delivered = match self.via {
-            Via::RedisPort | Via::PrimaryPort => true,
-            Via::Member(id) => {
-                let (count, after) = self.relay_reports.get_or_insert((0, since));
-                if self.shared.node.log().set_view().alive_at.get(&id).is_some_and(|at| *at > *after) {
-                    (*count, *after) = (*count + 1, Instant::now());
-                }
-                *count == 2
-            }
-            // It sends no reports, so only the next request proves the delivery.
-            Via::Replica => false,
-        };
-        if is_delivered {
-            self.settle();
         }
     }
 
