@@ -150,7 +150,7 @@ impl<'c> Run<'c> {
     fn check_prune(&mut self, call: &Call) {
         let Some(gone) = call.names().first().copied() else { return };
         let in_snapshot = parent(parent(gone)).ends_with("/snap") && !parent(gone).ends_with(".tmp");
-        if !(is_segment(gone) || in_snapshot) {
+        if !(is_segment(gone) || in_snapshot && !self.is_abandoned(parent(gone))) {
             return;
         }
         self.pruned += 1;
@@ -169,6 +169,14 @@ impl<'c> Run<'c> {
                 self.wrong.push(format!("{gone} was deleted before {name} without it was synced"));
             }
         }
+    }
+
+    /// Whether this run has created a snapshot and never named it in a MANIFEST, as when a stop comes in between.
+    fn is_abandoned(&self, snapshot: &str) -> bool {
+        let is_manifest = |file: &str| file.ends_with("/MANIFEST-0") || file.ends_with("/MANIFEST-1");
+        let names_it = |c: &Call| c.is(&WRITES) && c.file().is_some_and(is_manifest) && lists(c, snapshot);
+        self.calls.iter().any(|c| c.is(&RENAMES) && c.names()[1] == snapshot)
+            && !self.calls.iter().any(names_it)
     }
 
     /// Whether a sync of `path` began after `from` and ended before `to`.
