@@ -12,7 +12,7 @@ use crate::{
     settings::Config,
 };
 
-/// What the flags add to the stored rules.
+/// Returns the prefixes and limits that the flags add to the stored rules.
 pub(super) fn of_flags(config: &Config) -> RulesChange {
     RulesChange {
         never_evict: None,

@@ -1,4 +1,4 @@
-//! What the Redis port reports about the node before its data is open.
+//! Decides the role and the mode that the Redis port reports before the data is open.
 
 use std::sync::Arc;
 

@@ -41,7 +41,7 @@ pub(crate) trait ForwardRules: Send + Sync {
     ) -> BoxFuture<'static, Result<()>>;
 }
 
-/// What the flags of this node add to the rules.
+/// The prefixes and limits that the flags of this node add to the rules.
 #[derive(Default)]
 pub(super) struct RuleFlags {
     wanted: RulesChange,

@@ -7,13 +7,13 @@ use crate::{net::stream::Stream, resp::session::Session};
 
 #[derive(Debug)]
 pub(crate) struct EarlyClient {
-    /// It is still registered with the runtime of the stopped port.
+    /// The socket is still registered with the runtime of the stopped port.
     pub stream: Stream,
     pub peer: SocketAddr,
     pub state: EarlyState,
 }
 
-/// What the client has sent so far. The default is the state of a new connection.
+/// The handshake and the waiting requests of a client. The default is the state of a new connection.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyState {
     /// Received bytes that have not run yet.

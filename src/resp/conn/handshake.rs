@@ -30,7 +30,7 @@ use crate::{
 
 pub const LOADING: Fail = Fail::text("LOADING Emberkeep is loading the dataset in memory");
 
-/// What the server knows about itself before it has its data.
+/// The role, mode and port that the server reports before it has its data.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     pub role: Role,
@@ -38,7 +38,7 @@ pub struct Facts {
     pub port: u16,
 }
 
-/// What the connection does after a request.
+/// The next step of a connection after a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     Read,

@@ -150,7 +150,7 @@ impl PrimaryPort {
         let (primary, data_set) =
             primary_of(node).zip(node.engine().data_set().ok()).ok_or_else(no_primary)?;
         let failed = |reply, why: &str| Failure { reply, cause: Some(format!("{primary}: {why}")) };
-        // It learns of no election, so it would keep its clients on a frozen primary.
+        // A plain replica learns of no election, so it would keep its clients on a frozen primary.
         if !node.is_member() && node.replication().follows_a_set() {
             return Err(failed(NO_MEMBER, "only the members of its replica set can relay clients"));
         }
