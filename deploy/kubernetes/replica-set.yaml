@@ -98,7 +98,7 @@ spec:
       containers:
         - name: emberkeep
           # Build it with the Dockerfile, and push it to a registry that your nodes can reach.
-          image: emberkeep:0.2.0
+          image: emberkeep:0.3.0
           args:
             - --node-id=$(POD)
             - --advertise=$(SCHEME)://$(POD).$(DOMAIN):8080
