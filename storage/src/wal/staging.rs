@@ -76,6 +76,11 @@ pub struct Permit<'a> {
 }
 
 impl Permit<'_> {
+    /// The bytes that are left for frames.
+    pub(crate) fn room(&self) -> u64 {
+        self.bytes.saturating_sub(2 * group::MARK_FRAME_LEN)
+    }
+
     /// The group of these frames is synced even if the mode does not ask for it.
     #[inline]
     pub fn at_level(mut self, level: Level) -> Self {

@@ -37,20 +37,22 @@ pub(crate) const LARGE_NEED: u64 = 64 << 10;
 
 impl Core {
     /// Log bytes of the removals that a write may cause under its own lock: of one expired entry and
-    /// of one batch of victims. A write whose key exceeds the limit of the settings has room for only one of the two.
-    ///
-    /// The limit of keys may rise before the stripe is locked. A permit with an outdated allowance must not evict.
+    /// of one batch of victims.
     pub(crate) fn removal_allowance(&self) -> u64 {
-        let one =
-            |key_len: usize| frame::disk_len(key_len + REMOVAL_KEYS_MAX + 2 * REMOVAL_KEY_OVERHEAD) as u64;
-        // The batch takes two frames if some of it are copies of entries that another data set serves. The part for the expired
-        // entry has room for the second header.
-        const { assert!(REMOVAL_KEYS_MAX > 2 * frame::HEADER_LEN, "a header fits beside one key") };
-        one(self.settings.max_key_bytes) + one(self.config.sizes.key(&self.settings))
+        const { assert!(REMOVAL_KEYS_MAX > 2 * frame::HEADER_LEN, "a second header fits beside the expired key") };
+        removal_len(self.settings.max_key_bytes) + removal_len(self.config.sizes.key(&self.settings))
+    }
+
+    /// Whether a permit has room for a batch of victims beside a frame of `frame` bytes. A long expired key may have used that
+    /// room, or the limit of keys may have risen before the stripe was locked.
+    pub(crate) fn can_evict(&self, permit: &Permit<'_>, frame: u64) -> bool {
+        // The batch takes two frames if some of it are copies of entries that another data set serves.
+        let batch = removal_len(self.config.sizes.key(&self.settings)) + 2 * frame::HEADER_LEN as u64;
+        self.wal.discards() || frame + batch <= permit.room()
     }
 
     /// Evicts from this stripe until there is room, or one batch of victims is gone, or nothing
-    /// is left. The values go to `freed`. True if there is room.
+    /// is left. The values go to `freed`. True if there is room. Check [`can_evict`](Self::can_evict) first.
     pub(crate) fn evict_here(
         &self,
         stripe: &mut Stripe,
@@ -151,11 +153,10 @@ impl Core {
         // A batch from each in turn, so that a large entry does not empty whole stripes.
         while std::mem::take(&mut evicted) {
             for other in (1..=count).map(|i| (own + i) % count) {
-                let allowance = self.removal_allowance();
-                let mut permit = self.wal.admit(0, allowance, Urgency::Write)?;
+                let mut permit = self.wal.admit(0, self.removal_allowance(), Urgency::Write)?;
                 let mut freed = Vec::new();
                 let mut stripe = self.index.lock(other);
-                if allowance < self.removal_allowance() {
+                if !self.can_evict(&permit, 0) {
                     continue;
                 }
                 stripe.reap(self.committed());
@@ -230,6 +231,11 @@ impl Core {
         self.wal.ask(self.wal.appended(), Level::Disk);
         Err(Error::new(ErrorKind::Overloaded, "the cache has no room until the next sync"))
     }
+}
+
+/// The longest removal frame whose last key has this length.
+fn removal_len(key_len: usize) -> u64 {
+    frame::disk_len(key_len + REMOVAL_KEYS_MAX + 2 * REMOVAL_KEY_OVERHEAD) as u64
 }
 
 /// Concurrent writes used the freed space [`ROOM_ATTEMPTS`] times in a row.

@@ -185,8 +185,8 @@ impl Core {
         for _ in 0..ROOM_ATTEMPTS {
             self.check_open()?;
             self.check_peers_for(bytes, urgency)?;
-            let (now, allowance) = (self.timeline.now(), self.removal_allowance());
-            let mut permit = self.wal.admit(frame_max, allowance, urgency)?.at_level(level);
+            let now = self.timeline.now();
+            let mut permit = self.wal.admit(frame_max, self.removal_allowance(), urgency)?.at_level(level);
             // Dropped after the lock is released: freeing a large value takes long.
             let mut freed = Vec::new();
             let mut stripe = self.index.lock(own);
@@ -209,11 +209,8 @@ impl Core {
                     self.check_fits(self.need_of(&stripe, blob, *deadline, None))?;
                     let may_be_hopeless =
                         need.bytes >= LARGE_NEED && (self.is_upgraded() || stripe.protected() > 0);
-                    // The removal of a long expired key may have used up the permit.
-                    let is_long = key.bytes.len() > self.settings.max_key_bytes;
                     if may_be_hopeless
-                        || is_long
-                        || allowance < self.removal_allowance()
+                        || !self.can_evict(&permit, frame_max)
                         || !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed)
                     {
                         drop(stripe);
