@@ -344,4 +344,9 @@ impl ReplicatedLog {
                 || self.was_removed()
                 || self.lacks_forwarded())
     }
+
+    /// Whether it can also expect that data. None will arrive at a removed member.
+    pub fn awaits_data(&self) -> bool {
+        self.is_incomplete() && !self.was_removed()
+    }
 }

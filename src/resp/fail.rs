@@ -42,8 +42,10 @@ pub enum Fail {
     Moving,
     /// The move of its slot cannot keep up: this write of that many bytes is retried when it is its turn.
     Throttled(usize),
-    /// The first subscription of this node waits for the connections to the other nodes, or a login waits for their users.
+    /// The first subscription of this node waits for the connections to the other nodes.
     Connecting,
+    /// A login waits until this member has copied the users of its set.
+    AwaitsUsers,
     /// `CLIENT PAUSE` holds the command back.
     Paused,
 }
@@ -103,6 +105,7 @@ impl Fail {
                 | Fail::Throttled(_)
                 | Fail::Paused
                 | Fail::Connecting
+                | Fail::AwaitsUsers
                 | Fail::NeedsUpgrade
                 | Fail::Blocked(_)
                 | Fail::Behind(_)
@@ -162,7 +165,9 @@ impl fmt::Display for Fail {
             Fail::Blocked(_) | Fail::Behind(_) => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
             Fail::Cold(_) => f.write_str("TRYAGAIN a value is being loaded from the tier"),
-            Fail::Connecting => f.write_str("TRYAGAIN this node is connecting to the other nodes"),
+            Fail::Connecting | Fail::AwaitsUsers => {
+                f.write_str("TRYAGAIN this node is connecting to the other nodes")
+            }
             Fail::Paused => f.write_str("TRYAGAIN the clients of this server are paused"),
             Fail::Moving | Fail::Throttled(_) => {
                 f.write_str("TRYAGAIN the key is moving to another replica set")
@@ -206,7 +211,7 @@ pub const NO_MEMORY: &str =
 
 /// A reply that would need more memory than one client may take.
 pub fn too_long(max: usize) -> Fail {
-    Fail::Text(format!("{REPLY_TOO_LONG}, ask for fewer values at a time, max={max}").into())
+    Fail::Text(format!("{REPLY_TOO_LONG}, ask for fewer values at a time, max={max} {VALUE_SETTING}").into())
 }
 
 /// An error of the node as a reply.

@@ -90,7 +90,7 @@ impl Access {
 
     /// Whether this member still copies the data, and so cannot tell whether its set has a password.
     pub fn awaits_users(&self) -> bool {
-        self.log.is_incomplete() && !self.log.was_removed()
+        self.log.awaits_data()
     }
 
     /// Whether protected mode turns this client of the Redis port away.

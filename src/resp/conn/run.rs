@@ -108,9 +108,13 @@ impl Runner {
                 }
                 next
             }
-            Err(fail @ (Fail::Moving | Fail::Throttled(_) | Fail::Paused | Fail::Connecting)) => {
-                Next::Again(fail)
-            }
+            Err(
+                fail @ (Fail::Moving
+                | Fail::Throttled(_)
+                | Fail::Paused
+                | Fail::Connecting
+                | Fail::AwaitsUsers),
+            ) => Next::Again(fail),
             Err(fail) => {
                 if let Some(command) = name.and_then(find) {
                     shared.counters.by_command.add_rejection(command.number);

@@ -58,7 +58,8 @@ fn kind(fail: &Fail) -> Option<&'static str> {
         | Fail::Moving
         | Fail::Throttled(_)
         | Fail::Paused
-        | Fail::Connecting => None,
+        | Fail::Connecting
+        | Fail::AwaitsUsers => None,
     }
 }
 

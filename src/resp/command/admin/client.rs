@@ -54,7 +54,7 @@ pub fn ping(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         if let Some(cause) = control.shared.node.engine().halt_cause() {
             return Err(Error::new(Code::WalWriteFailed, cause.to_string()).into());
         }
-        if control.shared.node.is_incomplete() && !control.shared.node.was_removed() {
+        if control.shared.node.log().awaits_data() {
             return Err(COPYING);
         }
     }
@@ -117,7 +117,7 @@ fn log_in(control: &mut Control<'_>, user: &[u8], password: &[u8]) -> Done {
         control.session.client.peer.ip(),
     );
     if pass.is_err() && may_wait {
-        return Err(Fail::Connecting);
+        return Err(Fail::AwaitsUsers);
     }
     let pass = pass.inspect_err(|_| {
         let refusal =

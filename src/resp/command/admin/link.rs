@@ -100,10 +100,9 @@ impl LinkReport {
     }
 }
 
-/// Whether reads get `-LOADING` until more data has arrived. No data will arrive at a removed member.
+/// Whether reads get `-LOADING` until more data has arrived.
 pub fn is_loading(node: &Node) -> bool {
-    node.is_incomplete() && !node.was_removed()
-        || node.count(0).is_err_and(|error| error.code() == Code::Recovering)
+    node.log().awaits_data() || node.count(0).is_err_and(|error| error.code() == Code::Recovering)
 }
 
 /// Whether this member lacks the users of its set, and can expect them from its primary.

@@ -93,9 +93,7 @@ impl Connection {
             Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
             Fail::Throttled(bytes) => Box::pin(self.wait_for_turn(bytes)).await?,
             Fail::NeedsUpgrade => self.upgrade().await,
-            Fail::Connecting if matches!(self.runner.last_command(), "auth" | "hello") => {
-                Box::pin(self.wait_for_users()).await?
-            }
+            Fail::AwaitsUsers => Box::pin(self.wait_for_users()).await?,
             Fail::Connecting => self.wait_for_other_nodes().await,
             Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
             _ => self.wait_for_owner().await,

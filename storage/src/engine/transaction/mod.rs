@@ -117,8 +117,10 @@ impl Quota {
     fn take(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         if self.bytes > self.bytes_max && self.refusal.is_none() {
-            let what =
-                format!("the transaction writes too much, bytes={} max={}", self.bytes, self.bytes_max);
+            let what = format!(
+                "the transaction writes too much for this max-value-size, bytes={} max={}",
+                self.bytes, self.bytes_max
+            );
             self.refusal = Some(Error::new(ErrorKind::TooLarge, what));
         }
         self.refusal.is_none()
