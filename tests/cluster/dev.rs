@@ -163,7 +163,7 @@ fn each_node_of_a_set_takes_writes_on_its_primary_port() {
     assert!(dev.process.output().contains(&format!("applications  rediss://localhost:{first}")));
     for node in 0..3 {
         let port = Endpoint { resp: ([127, 0, 0, 1], first + node).into(), ..dev.node(node) };
-        super::primary_port::connected(port, &["SET", "k", "v"]);
+        port.connect_until(&["SET", "k", "v"]);
     }
 }
 

@@ -7,22 +7,14 @@ mod failures;
 
 use crate::support::{
     Cluster, Endpoint, Node, Security, Site,
-    ports::free_address,
-    wait::{eventually, wait_for},
+    wait::eventually,
     wire::{Client, Value, ValueExt, request},
 };
-
-/// Gives a node a primary port at its next start. Returns the node with that port in place of its Redis port.
-fn add_port(node: &mut Node) -> Endpoint {
-    let resp = free_address();
-    node.flags.push(format!("--primary-port={}", resp.port()));
-    Endpoint { resp, ..node.at }
-}
 
 /// Starts a replica, and waits until it follows. Also returns its primary port.
 fn replica_of(primary: &Node, site: &Site) -> (Node, Endpoint) {
     let mut replica = site.node("replica", &["--replica-of", &primary.url()]);
-    let port = add_port(&mut replica);
+    let port = replica.add_primary_port();
     replica.serve();
     replica.says("this replica follows");
     (replica, port)
@@ -30,18 +22,8 @@ fn replica_of(primary: &Node, site: &Site) -> (Node, Endpoint) {
 
 /// Starts planned sets. Also returns the primary ports.
 fn start(mut nodes: Cluster) -> (Cluster, Vec<Endpoint>) {
-    let ports = nodes.iter_mut().map(add_port).collect();
+    let ports = nodes.iter_mut().map(Node::add_primary_port).collect();
     (nodes.start(), ports)
-}
-
-/// Connects until a command succeeds.
-#[track_caller]
-pub(super) fn connected(port: Endpoint, command: &[&str]) -> Client {
-    wait_for("the primary", || {
-        let mut client = port.try_connect().map_err(|e| e.to_string())?;
-        let reply = client.command(command).map_err(|e| e.to_string())?;
-        if reply.is_error() { Err(reply.text()) } else { Ok(client) }
-    })
 }
 
 #[track_caller]
@@ -55,7 +37,7 @@ fn check(client: &mut Client, steps: &[(&str, &str)]) {
 #[test]
 fn a_connection_has_the_state_of_one_to_the_redis_port_of_the_primary() {
     let mut primary = Site::with(Security::MutualTls).node("primary", &["--redeliver=q"]);
-    let own = add_port(&mut primary);
+    let own = primary.add_primary_port();
     primary.serve();
     primary.says(&format!("port {} always leads to the primary", own.resp.port()));
     let (replica, relayed) = replica_of(&primary, &primary.site);
@@ -63,7 +45,7 @@ fn a_connection_has_the_state_of_one_to_the_redis_port_of_the_primary() {
     let mut direct = primary.connect();
     check(&mut direct, &[("ACL SETUSER reader on >secret ~* +get", "+OK")]);
     for port in [own, relayed] {
-        let mut client = connected(port, &["SET", "k", "1"]);
+        let mut client = port.connect_until(&["SET", "k", "1"]);
         check(&mut client, &[("ROLE", "[\"master\""), ("WATCH k", "+OK")]);
         check(&mut direct, &[("INCR k", ":2")]);
         check(&mut client, &[("MULTI", "+OK"), ("INCR k", "+QUEUED"), ("EXEC", "nil")]);
@@ -98,7 +80,7 @@ fn a_pipeline_longer_than_the_socket_buffers_is_answered_after_its_client_has_st
         let primary = Site::with(security).start("primary", &[]);
         let (_replica, port) = replica_of(&primary, &primary.site);
         let values = Vec::from_iter((0..24).map(|n| format!("{n:07}").repeat(150_000)));
-        let mut client = connected(port, &["PING"]);
+        let mut client = port.connect_until(&["PING"]);
         values.iter().for_each(|value| client.send(request(&["ECHO", value])));
         client.stream().shutdown(std::net::Shutdown::Write).unwrap();
         for value in values {
@@ -112,7 +94,7 @@ fn a_pipeline_longer_than_the_socket_buffers_is_answered_after_its_client_has_st
 fn only_the_primary_decides_that_a_client_is_idle() {
     let primary = Node::start(&[]);
     let (replica, port) = replica_of(&primary, &primary.site);
-    let (mut relayed, mut own) = (connected(port, &["PING"]), replica.connect());
+    let (mut relayed, mut own) = (port.connect_until(&["PING"]), replica.connect());
     check(&mut own, &[("CONFIG SET timeout 1", "+OK")]);
     assert!(own.is_closed());
     check(&mut relayed, &[("CONFIG SET timeout 1", "+OK")]);
@@ -124,7 +106,7 @@ fn with_several_sets_moved_passes_through_and_health_warns() {
     let nodes = Cluster::of(&[1, 1], &[]);
     let (replica, port) = replica_of(&nodes[0], &nodes.site);
     assert!(!replica.health().contains("MOVED"), "the port has had no client");
-    let mut client = connected(port, &["SET", &nodes.key_of_set(1), "v"]);
+    let mut client = port.connect_until(&["SET", &nodes.key_of_set(1), "v"]);
     check(&mut client, &[(&format!("GET {}", nodes.key_of_set(2)), "-MOVED")]);
     eventually(|| replica.health().contains("MOVED"));
 }

@@ -72,6 +72,16 @@ impl Endpoint {
         self.connect_with(self.security.admin_key())
     }
 
+    /// Connects until a command succeeds.
+    #[track_caller]
+    pub fn connect_until(self, command: &[&str]) -> Client {
+        wait_for("the command to succeed", || {
+            let mut client = self.try_connect().map_err(|e| e.to_string())?;
+            let reply = client.command(command).map_err(|e| e.to_string())?;
+            if reply.is_error() { Err(reply.text()) } else { Ok(client) }
+        })
+    }
+
     /// Connects to the Redis port as the admin.
     #[track_caller]
     pub fn connect(self) -> Client {

@@ -281,6 +281,13 @@ impl Node {
     fn process_mut(&mut self) -> &mut Process {
         self.process.as_mut().expect("the node was started")
     }
+
+    /// Adds a primary port at the next start. Returns this node with that port in place of its Redis port.
+    pub fn add_primary_port(&mut self) -> Endpoint {
+        let resp = free_address();
+        self.flags.push(format!("--primary-port={}", resp.port()));
+        Endpoint { resp, ..self.at }
+    }
 }
 
 impl Drop for Node {

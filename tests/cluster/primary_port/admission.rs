@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use emberkeep_client::Connection;
 use rustix::net::{self, AddressFamily, SocketType};
 
-use super::{check, connected, replica_of, start};
+use super::{check, replica_of, start};
 use crate::support::{
     Cluster, Endpoint, Node, ReplyExt, Security, Site,
     endpoint::Header,
@@ -35,7 +35,7 @@ fn connect_from(ip: [u8; 4], port: Endpoint) -> Client {
 fn wrong_passwords_throttle_the_address_of_the_client_and_not_that_of_the_relay() {
     let primary = Site::with(Security::Keys).start("primary", &[]);
     let (_replica, port) = replica_of(&primary, &primary.site);
-    let mut admin = connected(port, &["ACL", "SETUSER", "app", "on", ">secret"]);
+    let mut admin = port.connect_until(&["ACL", "SETUSER", "app", "on", ">secret"]);
     let address = admin.stream().local_addr().unwrap();
     assert!(admin.say("CLIENT INFO").text().contains(&format!(" addr={address} ")));
     rounds("the throttle").find(|n| {
@@ -106,13 +106,13 @@ fn tunnels_count_as_clients_at_both_ends_and_leave_files_for_an_election() {
     let full = rounds("the limit").find_map(|_| {
         clients.clear();
         let [full, other] = others(set.primary());
-        clients.extend((0..max).map(|_| connected(ports[full], &["PING"])));
+        clients.extend((0..max).map(|_| ports[full].connect_until(&["PING"])));
         (is_full(set[full].at) && is_full(ports[other])).then_some(full)
     });
     let full = full.unwrap();
     set[full].insist("POST", &format!("/cluster/primary?name={}", set[full].name), b"");
     assert!(clients.iter_mut().all(Client::is_closed));
     drop(clients);
-    connected(ports[full], &["SET", "k", "v"]);
+    ports[full].connect_until(&["SET", "k", "v"]);
     eventually(|| set.iter().all(|node| node.metric("connections{proto=\"redis\"}") == Some(0.0)));
 }

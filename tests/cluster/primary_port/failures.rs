@@ -5,7 +5,7 @@ use std::{
     thread,
 };
 
-use super::{add_port, check, connected, replica_of, start};
+use super::{check, replica_of, start};
 use crate::support::{
     Cluster, Endpoint, Node, Security, Site,
     faults::others,
@@ -25,18 +25,18 @@ fn reply(port: Endpoint, command: &[&str]) -> String {
 #[test]
 fn subscribers_are_disconnected_from_a_frozen_primary_and_reach_the_next_one() {
     let (set, ports) = start(Cluster::plan(&Site::with(Security::TlsAndKeys), &[3], &[]));
-    let mut subscribers = Vec::from_iter(ports.iter().map(|port| connected(*port, &["SUBSCRIBE", "news"])));
+    let mut subscribers = Vec::from_iter(ports.iter().map(|port| port.connect_until(&["SUBSCRIBE", "news"])));
     let old = set.primary();
     set[old].signal("STOP");
     for node in others(old) {
         assert!(subscribers[node].is_closed());
-        connected(ports[node], &["SET", "k", "v"]);
+        ports[node].connect_until(&["SET", "k", "v"]);
     }
     set[old].signal("CONT");
     assert!(subscribers[old].is_closed());
 
     // Without a quorum there is no next primary.
-    let mut subscriber = connected(ports[old], &["SUBSCRIBE", "news"]);
+    let mut subscriber = ports[old].connect_until(&["SUBSCRIBE", "news"]);
     others(old).iter().for_each(|node| set[*node].signal("STOP"));
     assert!(subscriber.is_closed());
     eventually(|| {
@@ -93,7 +93,7 @@ fn jobs_that_were_popped_into_a_frozen_follower_come_back() {
     let blocked = rounds("blocked workers").find_map(|_| {
         let primary = set.primary();
         let [follower, _] = others(primary);
-        let workers = [(); 3].map(|()| connected(ports[follower], &["PING"]));
+        let workers = [(); 3].map(|()| ports[follower].connect_until(&["PING"]));
         workers
             .iter()
             .try_for_each(|worker| emberkeep_client::Connection::send(worker, b"BLPOP q 0\r\n"))
@@ -103,7 +103,7 @@ fn jobs_that_were_popped_into_a_frozen_follower_come_back() {
     });
     let (primary, follower, _workers) = blocked.unwrap();
     set[follower].signal("STOP");
-    connected(ports[primary], &["RPUSH", "q", "a", "b", "c"]);
+    ports[primary].connect_until(&["RPUSH", "q", "a", "b", "c"]);
     eventually(|| reply(ports[primary], &["INFO", "clients"]).contains("blocked_clients:0"));
     eventually(|| {
         ["a", "b", "c"].iter().all(|job| reply(ports[primary], &["LPOS", "q", job]).starts_with(':'))
@@ -114,7 +114,7 @@ fn jobs_that_were_popped_into_a_frozen_follower_come_back() {
 #[test]
 fn only_the_next_request_confirms_a_pop_even_on_the_primary() {
     let mut node = Node::new(&["--redeliver=q"]);
-    let port = add_port(&mut node);
+    let port = node.add_primary_port();
     node.serve();
     let (mut worker, mut direct) = (port.connect(), node.connect());
     check(&mut worker, &[("RPUSH q a b", ":2"), ("LPOP q", "\"a\""), ("LPOP q", "\"b\"")]);
@@ -128,7 +128,7 @@ fn only_the_next_request_confirms_a_pop_even_on_the_primary() {
 fn a_job_that_was_popped_into_a_frozen_plain_replica_comes_back_when_that_dies() {
     let primary = Node::start(&["--redeliver=q"]);
     let (mut replica, port) = replica_of(&primary, &primary.site);
-    let (mut worker, mut direct) = (connected(port, &["PING"]), primary.connect());
+    let (mut worker, mut direct) = (port.connect_until(&["PING"]), primary.connect());
     worker.send("BLPOP q 0\r\n");
     eventually(|| direct.info("blocked_clients") == "1");
     replica.signal("STOP");
@@ -141,14 +141,15 @@ fn a_job_that_was_popped_into_a_frozen_plain_replica_comes_back_when_that_dies()
 #[test]
 fn a_promotion_closes_the_connections_of_both_nodes_and_reverses_the_tunnels() {
     let mut old = Node::new(&[]);
-    let port_of_old = add_port(&mut old);
+    let port_of_old = old.add_primary_port();
     old.serve();
     let (new, port_of_new) = replica_of(&old, &old.site);
-    let subscribers = [port_of_old, port_of_new].map(|port| (connected(port, &["SUBSCRIBE", "news"]), port));
+    let subscribers =
+        [port_of_old, port_of_new].map(|port| (port.connect_until(&["SUBSCRIBE", "news"]), port));
     assert_eq!(new.say("REPLICAOF NO ONE"), "+OK");
     for (mut subscriber, port) in subscribers {
         assert!(subscriber.is_closed());
-        assert_eq!(connected(port, &["SET", "k", "v"]).info("run_id"), new.info("run_id"));
+        assert_eq!(port.connect_until(&["SET", "k", "v"]).info("run_id"), new.info("run_id"));
     }
 }
 
@@ -164,7 +165,7 @@ fn a_plain_replica_of_a_set_sends_its_clients_to_the_members() {
 fn the_write_of_a_client_that_left_while_its_tunnel_was_opened_does_not_run() {
     let primary = Node::start(&[]);
     let (_replica, port) = replica_of(&primary, &primary.site);
-    connected(port, &["SET", "k", "old"]);
+    port.connect_until(&["SET", "k", "old"]);
     let relayed = || port.metric("connections{proto=\"redis\"}");
     eventually(|| relayed() == Some(0.0));
     primary.signal("STOP");
@@ -195,7 +196,7 @@ fn a_stop_of_either_end_closes_a_blocked_client_before_the_drain_deadline() {
     let (mut replica, port) = replica_of(&primary, &primary.site);
     let direct = primary.at;
     for node in [&mut replica, &mut primary] {
-        let mut worker = connected(port, &["PING"]);
+        let mut worker = port.connect_until(&["PING"]);
         worker.send("BLPOP q 0\r\n");
         eventually(|| direct.info("blocked_clients") == "1");
         node.stop();
@@ -207,10 +208,10 @@ fn a_stop_of_either_end_closes_a_blocked_client_before_the_drain_deadline() {
 #[test]
 fn a_member_that_has_not_loaded_keeps_no_client() {
     let mut set = Cluster::plan(&Site::new(), &[3], &[]);
-    let port = add_port(&mut set[0]);
+    let port = set[0].add_primary_port();
     // Without the others it cannot open its data.
     set[0].spawn();
     assert!(wait_for("the port", || port.try_connect()).is_closed());
     set[1..].iter_mut().for_each(Node::spawn);
-    connected(port, &["SET", "k", "v"]);
+    port.connect_until(&["SET", "k", "v"]);
 }
