@@ -4,7 +4,8 @@
 //! then stores further entries in the reserved files of its ledger. This limit keeps the writes in between so few that they fit
 //! there, and leave room for deletes and consumers: [`LAG_BYTES_MAX`], and the staging buffer of the engine.
 //!
-//! Not here: the refusal of producers once the primary knows that the disks are full (`health::polling`).
+//! Not here: the refusal of producers once the primary knows that the disks are full (`health::polling`), and the reserve for a long
+//! write ([`Engine::set_peers_reserve`]).
 
 use std::collections::VecDeque;
 

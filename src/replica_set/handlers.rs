@@ -272,7 +272,14 @@ impl Respond for PeerHandlers {
                     return noted.await.map(|()| vec![]).map_err(|error| error.to_string());
                 }
                 STATUS => return Ok(self.own_status().to_string().into_bytes()),
-                REPORT => return serde_json::to_vec(&self.report()).map_err(|error| error.to_string()),
+                REPORT => {
+                    if let Ok(bytes) = request.try_get_u64_le()
+                        && self.node.engine().can_spare(bytes)
+                    {
+                        self.consensus.reserve(bytes);
+                    }
+                    return serde_json::to_vec(&self.report()).map_err(|error| error.to_string());
+                }
                 CHANGE => {
                     let change = serde_json::from_slice(&request).map_err(|error| error.to_string())?;
                     let outcome =

@@ -150,6 +150,8 @@ pub(crate) const RECOVERY_STOP_MAX: Duration = Duration::from_secs(15);
 pub(crate) const REPORT_EVERY: Duration = Duration::from_millis(300);
 /// The pause between two reports while producers may have to wait for the next one.
 pub(crate) const REPORT_EARLY_AFTER: Duration = Duration::from_millis(5);
+/// A long write asks for its reserve again after this time, so that the request of a client that has given up ends.
+pub(crate) const RESERVE_WANTED_FOR: Duration = Duration::from_secs(2);
 /// An outage that lasts longer than this, and than any failover, makes the node unready. So do data of this age.
 pub(crate) const UNREADY_AFTER: Duration = Duration::from_secs(5);
 /// A set is idle when its log has not grown for this long.

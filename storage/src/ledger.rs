@@ -64,6 +64,10 @@ use crate::{
 
 /// Length of a segment. A longer record gets a segment of its own.
 const SEGMENT_BYTES: u64 = 16 << 20;
+/// The bytes of other writes that may share a record with a long one.
+const RECORD_SLACK_BYTES: u64 = 4 << 20;
+/// A longer write may not fit into a segment, and needs a [reserve](Ledger::reserve).
+pub const LONG_WRITE_BYTES: u64 = SEGMENT_BYTES - RECORD_SLACK_BYTES;
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
 const FILES_MIN: usize = 5;
 /// With this much free space, the segments of earlier starts do not reduce the reserve.
@@ -280,6 +284,25 @@ impl Ledger {
             return Err(Error::invalid(format!("an entry is too long len={}", entry.content_len())));
         }
         self.write(first, entries)
+    }
+
+    /// Allocates a file for one write of this many bytes, in case other files fill the disk. The reserve lasts until it is needed,
+    /// or until the next start.
+    ///
+    /// # Errors
+    /// `DiskFull` or `Io`. The ledger still works, and keeps its earlier reserve.
+    pub fn reserve(&mut self, bytes: u64) -> Result<()> {
+        if bytes <= self.reserved() {
+            return Ok(());
+        }
+        // Rounded up, so that a value that grows slowly does not wait each time.
+        let bytes = bytes.min(ENTRY_LEN_MAX as u64).next_multiple_of(RECORD_SLACK_BYTES);
+        self.spares.reserve_long(bytes + RECORD_SLACK_BYTES)
+    }
+
+    /// The longest write for which a file is [reserved](Self::reserve).
+    pub fn reserved(&self) -> u64 {
+        self.spares.long_len().saturating_sub(RECORD_SLACK_BYTES)
     }
 
     /// Removes all entries behind this index, or all if there is none. Durable when it returns; a power cut

@@ -1,6 +1,9 @@
 //! Room includes the disk: the log, the snapshots and the tier of one node, and the disks of its followers.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 
 use crate::support::{
     Cluster, Node, Security, Site,
@@ -179,6 +182,41 @@ fn other_files_that_fill_both_followers_during_large_writes_stop_only_producers(
     nodes.iter().for_each(|node| node.disk().free());
     eventually(|| set(&mut client, 0) == "+OK");
     nodes.iter().for_each(|node| eventually(|| node.say("EXISTS 0 1 active") == ":2"));
+}
+
+/// Sends a write of 96 MiB while the primary cannot know that its followers are full, and expects deletes to continue.
+fn fills_both_followers_before_a_long_write(is_first: bool) {
+    let flags = [SEGMENTS, "--max-value-size=64MiB", "--election-timeout=8s"];
+    let nodes = Cluster::plan(&Site::new().with_disks(1500), &[3], &flags).start();
+    let (primary, value) = (nodes.primary(), noise(1, 48 << 20));
+    let (at, followers) = (nodes[primary].at, [1, 2].map(|turn| &nodes[(primary + turn) % 3]));
+    let write = || at.connect().run(&[&b"MSET"[..], b"a", &value, b"b", &value]).to_string();
+    eventually(|| at.say("CONFIG GET max-value-size").contains("67108864"));
+    if !is_first {
+        assert_eq!(write(), "+OK");
+    }
+    assert_eq!(at.say("SET small 1"), "+OK");
+    followers.iter().for_each(|node| eventually(|| node.say("EXISTS small") == ":1"));
+    followers.iter().for_each(|node| node.signal("STOP"));
+    let reply = std::thread::scope(|scope| {
+        let producer = scope.spawn(write);
+        followers.iter().for_each(|node| node.disk().fill());
+        // Nothing shows that a write waits. With too short a pause, it is merely refused earlier.
+        std::thread::sleep(Duration::from_secs(2));
+        followers.iter().for_each(|node| node.signal("CONT"));
+        producer.join().unwrap()
+    });
+    println!("the long write: {reply}");
+    eventually(|| at.say("SET other 1").starts_with("-MISCONF no space"));
+    assert_eq!(at.say("DEL small"), ":1");
+    followers.iter().for_each(|node| node.disk().free());
+    eventually(|| write() == "+OK");
+}
+
+#[test]
+#[ignore = "needs file systems of its own: .ci/run full"]
+fn other_files_that_fill_both_followers_before_a_long_write_stop_only_producers() {
+    [true, false].into_iter().for_each(fills_both_followers_before_a_long_write);
 }
 
 #[test]

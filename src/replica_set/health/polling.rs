@@ -13,7 +13,7 @@ use crate::{
     node::skew::Skew,
     replica_set::{
         handlers::PeerHandlers,
-        timing::{CONNECT_DEADLINE, REPORT_EVERY, tick, ticks},
+        timing::{CONNECT_DEADLINE, REPORT_EVERY, RESERVE_WANTED_FOR, tick, ticks},
         transport::{kinds::REPORT, link::LinkError, links::Lane},
     },
 };
@@ -21,6 +21,7 @@ use crate::{
 /// Asks all other members for their reports, each at its own pace.
 pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
     let (mut tasks, mut asking) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
+    let mut withdrawn_at = Instant::now();
     loop {
         let others = handlers.consensus.others();
         asking.extract_if(.., |id, _| !others.contains_key(id)).for_each(|(_, task)| task.abort());
@@ -35,6 +36,10 @@ pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
             handlers.node.engine().set_peers_resident(limits.min());
         }
         limit_to_quorum(&handlers);
+        if withdrawn_at.elapsed() >= RESERVE_WANTED_FOR {
+            withdrawn_at = Instant::now();
+            handlers.node.engine().withdraw_wanted_reserve();
+        }
         while tasks.try_join_next().is_some() {}
         for id in others.into_keys() {
             asking.entry(id).or_insert_with(|| tasks.spawn(ask(handlers.clone(), id)));
@@ -52,7 +57,10 @@ fn limit_to_quorum(handlers: &PeerHandlers) {
     // This member is part of the quorum, so half of the voters are enough.
     let capacity = handlers.links.reports.capacity_of(voters.len() / 2, able.clone());
     handlers.node.engine().set_peers_capacity(capacity);
-    // This comes second, so that producers that were held for full followers are refused.
+    let last_long = handlers.consensus.last_long();
+    let reserve = handlers.links.reports.reserved_by(voters.len() / 2, able.clone(), last_long);
+    handlers.node.engine().set_peers_reserve(reserve);
+    // This comes last, so that producers that were held for full followers are refused.
     handlers.data.apply_lag.note_applied(handlers.links.reports.applied_by(voters.len() / 2, able).map(Lsn));
 }
 
@@ -71,7 +79,9 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
         let (asked_at, mut has_answered) = (Instant::now(), false);
         if let Some(member) = handlers.consensus.members().remove(&id) {
             let (http, asked) = (links.address(id, &member), clock());
-            let reply = links.call((id, &member), Lane::Reports, REPORT, vec![], within).await;
+            let wanted = handlers.node.engine().wanted_reserve();
+            let request = wanted.map_or(vec![], |bytes| bytes.to_le_bytes().to_vec());
+            let reply = links.call((id, &member), Lane::Reports, REPORT, request, within).await;
             // A quick failure to connect counts as a refusal. A timeout does not: a slow link or a busy machine may cause it.
             let is_refused = matches!(reply, Err(LinkError::NotSent(_)))
                 && asked_at.elapsed() < within.min(CONNECT_DEADLINE) / 2;

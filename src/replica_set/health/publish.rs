@@ -92,6 +92,7 @@ impl PeerHandlers {
             recovered_by: [].into(),
             disk: self.disk(),
             disk_capacity: self.node.engine().disk_capacity(),
+            reserved: Some(self.consensus.reserved()),
             are_peers_full: self.node.engine().are_peers_full(),
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: durable.index,

@@ -42,6 +42,8 @@ pub(crate) struct Report {
     pub disk: Disk,
     /// The bytes of data that its disks can hold. `None`: no limit is known, or its release does not report it.
     pub disk_capacity: Option<u64>,
+    /// The longest write for which its ledger has reserved disk space. `None`: its release reserves none.
+    pub reserved: Option<u64>,
     /// As the primary this member would refuse producers, because too few other voters have room.
     pub are_peers_full: bool,
     /// The time since the member last received or stored entries.
@@ -209,6 +211,7 @@ impl Reports {
             disk if disk.is_blocked(self.timing) => None,
             _ => Some(report.disk_capacity.unwrap_or(u64::MAX)),
         })
+        .filter(|bytes| *bytes != u64::MAX)
     }
 
     /// The last frame that `needed` of these members have applied. Those that are silent or cannot store writes do not count, and
@@ -220,9 +223,20 @@ impl Reports {
                 if report.disk_capacity.is_none() || report.is_resigning { u64::MAX } else { report.applied }
             })
         })
+        .filter(|frame| *frame != u64::MAX)
     }
 
-    /// The highest number that the reports of `needed` working members reach. `u64::MAX` stands for no limit.
+    /// The longest write for which `needed` of these members have reserved disk space. A report from before the entry
+    /// `last_long` does not count, because that entry may have used the reserve.
+    pub fn reserved_by(&self, needed: usize, members: impl IntoIterator<Item = u64>, last_long: u64) -> u64 {
+        let reserved = |report: &Report| match report.reserved {
+            None | Some(u64::MAX) => Some(u64::MAX),
+            reserved => reserved.filter(|_| report.durable >= last_long),
+        };
+        self.reached_by(needed, members, reserved).unwrap_or(0)
+    }
+
+    /// The highest number that the reports of `needed` working members reach. `u64::MAX` stands for no limit, and `None` for too few members.
     fn reached_by(
         &self,
         needed: usize,
@@ -240,7 +254,7 @@ impl Reports {
         };
         let mut numbers = Vec::from_iter(members.into_iter().filter_map(of_member));
         numbers.sort_unstable();
-        numbers.into_iter().nth_back(needed.checked_sub(1)?).filter(|number| *number != u64::MAX)
+        needed.checked_sub(1).map_or(Some(u64::MAX), |others| numbers.into_iter().nth_back(others))
     }
 
     /// The zone in the last answer of a member. `None`: it has never answered.
@@ -381,6 +395,22 @@ mod tests {
         assert_eq!(beside_a_slow_one(at(90)), [Some(90), Some(10)]);
         assert_eq!(beside_a_slow_one(Report { disk, ..at(90) }), [Some(10), None]);
         assert_eq!(beside_a_slow_one(Report { disk_capacity: None, ..at(5) }), [None, Some(10)]);
+    }
+
+    #[test]
+    fn a_reserve_counts_only_if_it_was_reported_after_the_last_long_entry() {
+        let reports = Reports::new(Timing::default());
+        for (id, durable, reserved) in [(1, 5, Some(30)), (2, 4, Some(90)), (3, 0, None)] {
+            reports.note(
+                id,
+                String::new(),
+                Instant::now(),
+                Ok(Some(Report { durable, reserved, ..Report::default() })),
+            );
+        }
+        assert_eq!([4, 5, 6].map(|last_long| reports.reserved_by(1, [1, 2], last_long)), [90, 30, 0]);
+        assert_eq!(reports.reserved_by(1, [3], 6), u64::MAX, "an older release reserves nothing");
+        assert_eq!(reports.reserved_by(0, [], 6), u64::MAX, "the only voter");
     }
 
     #[test]

@@ -372,6 +372,24 @@ impl Consensus {
         self.log.activity().disk()
     }
 
+    /// Asks the ledger to reserve disk space for a write of this many bytes.
+    pub(crate) fn reserve(&self, bytes: u64) {
+        // Requests are repeated, and would pile up behind a hung write.
+        if bytes > self.reserved() && !self.disk().is_blocked(self.timing) {
+            self.log.reserve(bytes);
+        }
+    }
+
+    /// The longest write for which the ledger has reserved disk space.
+    pub(crate) fn reserved(&self) -> u64 {
+        self.log.activity().reserved()
+    }
+
+    /// The index of the last entry that may have used such a reserve.
+    pub(crate) fn last_long(&self) -> u64 {
+        self.log.last_long()
+    }
+
     /// A lower bound of the last entry that is committed and on this disk. It decreases only if the disk is restored from a copy.
     pub fn durable_entry(&self) -> Place {
         let flushed = self.raft.watch_log_progress().get().and_then(|flushed| flushed.last_log_id);

@@ -11,6 +11,14 @@ pub trait Ledger: Send + 'static {
         true
     }
 
+    /// The longest write that this ledger can store on a full disk.
+    fn reserved(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Tries to raise [`reserved`](Self::reserved) to this many bytes.
+    fn reserve(&mut self, _bytes: u64) {}
+
     /// Replaces the state.
     ///
     /// # Errors
@@ -34,6 +42,16 @@ pub trait Ledger: Send + 'static {
 }
 
 impl Ledger for ledger::Ledger {
+    fn reserved(&self) -> u64 {
+        self.reserved()
+    }
+
+    fn reserve(&mut self, bytes: u64) {
+        if let Err(error) = self.reserve(bytes) {
+            tracing::warn!(%error, bytes, "cannot reserve disk space for a long write");
+        }
+    }
+
     fn save_state(&mut self, state: &[u8]) -> Result<()> {
         self.save_state(state)
     }

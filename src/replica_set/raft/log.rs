@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, mpsc},
 };
 
-use emberkeep_storage::Lsn;
+use emberkeep_storage::{Lsn, ledger::LONG_WRITE_BYTES};
 use openraft::{
     EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
@@ -73,6 +73,9 @@ struct Kept {
     purged: Option<LogId>,
     entries: VecDeque<Entry>,
     bytes: u64,
+    /// The index and the bytes of each long entry.
+    long: Vec<(u64, u64)>,
+    last_long: u64,
     /// When entries were appended, by the last index of each append.
     times: VecDeque<(u64, Instant)>,
     /// The entries up to this index are to be purged, even if a follower lacks them.
@@ -80,6 +83,16 @@ struct Kept {
 }
 
 impl Kept {
+    fn push(&mut self, entry: Entry) {
+        let bytes = memory_of(&entry);
+        self.bytes += bytes;
+        if bytes > LONG_WRITE_BYTES {
+            self.last_long = entry.log_id.index;
+            self.long.push((self.last_long, bytes));
+        }
+        self.entries.push_back(entry);
+    }
+
     fn last(&self) -> Option<LogId> {
         self.entries.back().map(|entry| entry.log_id).or(self.purged)
     }
@@ -98,9 +111,11 @@ impl Log {
         if purged.as_ref() > state.covered.as_ref().and_then(|covered| covered.meta.last_log_id.as_ref()) {
             return Err(invalid(format!("entries were purged that the data may lack purged={purged:?}")));
         }
-        let entries = found.entries.iter().map(decode_entry).collect::<io::Result<VecDeque<_>>>()?;
-        let bytes = entries.iter().map(memory_of).sum();
-        Self::start(ledger, Kept { state, purged, entries, bytes, ..Kept::default() })
+        let mut kept = Kept { state, purged, ..Kept::default() };
+        for entry in &found.entries {
+            kept.push(decode_entry(entry)?);
+        }
+        Self::start(ledger, kept)
     }
 
     fn start(ledger: impl Ledger, kept: Kept) -> io::Result<Log> {
@@ -165,9 +180,20 @@ impl Log {
         self.kept().bytes
     }
 
-    /// Bytes of the longest entry that is kept in memory.
+    /// Bytes of the longest entry that is kept in memory, or 0 if none is long.
     pub(super) fn longest_bytes(&self) -> u64 {
-        self.kept().entries.iter().map(memory_of).max().unwrap_or(0)
+        self.kept().long.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0)
+    }
+
+    /// The index of the last long entry since the start, or 0.
+    pub(super) fn last_long(&self) -> u64 {
+        self.kept().last_long
+    }
+
+    /// Asks the ledger to [reserve](Ledger::reserve) disk space, and does not wait.
+    pub(super) fn reserve(&self, bytes: u64) {
+        // A closed ledger takes no write either.
+        self.send(Command::Reserve(bytes)).ok();
     }
 
     /// The index up to which entries must be purged to keep at most this many bytes. `None` if nothing must.
@@ -282,8 +308,7 @@ impl RaftLogStorage<Types> for Log {
         let last = Appended::last_of(&entries);
         {
             let mut kept = self.kept();
-            kept.bytes += entries.iter().map(memory_of).sum::<u64>();
-            kept.entries.extend(entries.iter().cloned());
+            entries.iter().for_each(|entry| kept.push(entry.clone()));
             let last = entries.last().map(|entry| (entry.log_id.index, Instant::now()));
             kept.times.extend(last);
         }
@@ -306,6 +331,8 @@ impl RaftLogStorage<Types> for Log {
             let stay = kept.entries.partition_point(|entry| Some(entry.log_id.index) <= last);
             let removed: u64 = kept.entries.drain(stay..).map(|entry| memory_of(&entry)).sum();
             kept.bytes -= removed;
+            kept.last_long = kept.last_long.min(last.unwrap_or(0));
+            kept.long.retain(|(index, _)| Some(*index) <= last);
             kept.times.retain(|(appended, _)| Some(*appended) <= last);
         }
         self.ask(|done| Command::Truncate(last, done)).await
@@ -317,6 +344,7 @@ impl RaftLogStorage<Types> for Log {
             let go = kept.entries.partition_point(|entry| entry.log_id.index <= upto.index);
             let removed: u64 = kept.entries.drain(..go).map(|entry| memory_of(&entry)).sum();
             kept.bytes -= removed;
+            kept.long.retain(|(index, _)| *index > upto.index);
             kept.times.retain(|(appended, _)| *appended > upto.index);
             kept.purged = kept.purged.max(Some(upto));
         }

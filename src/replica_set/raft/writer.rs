@@ -7,7 +7,7 @@ use std::{
     io,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::{self, Receiver, Sender},
     },
     thread,
@@ -30,6 +30,7 @@ pub(super) enum Command {
     Covered(Box<Covered>, Done),
     Truncate(Option<u64>, Done),
     Purge(Place),
+    Reserve(u64),
     Close(Done),
 }
 
@@ -40,6 +41,7 @@ pub(super) type Done = oneshot::Sender<io::Result<()>>;
 pub(super) struct Activity {
     meter: Meter,
     is_stopping: AtomicBool,
+    reserved: AtomicU64,
     /// Called with the last group of each sync.
     pub(super) on_sync: OnceLock<Box<dyn Fn(Appended) + Send + Sync>>,
     /// Times each append, for the metrics.
@@ -49,6 +51,11 @@ pub(super) struct Activity {
 impl Activity {
     pub(super) fn disk(&self) -> Disk {
         self.meter.read()
+    }
+
+    /// See [`Ledger::reserved`].
+    pub(super) fn reserved(&self) -> u64 {
+        self.reserved.load(Ordering::Relaxed)
     }
 
     /// From now on a full disk is an error, so that the member can stop.
@@ -78,7 +85,9 @@ pub(super) fn start(ledger: impl Ledger, state: State) -> io::Result<(Sender<Com
 
 fn run(mut ledger: impl Ledger, mut state: State, commands: &Receiver<Command>, activity: &Activity) {
     let mut next = None;
-    while let Some(command) = next.take().or_else(|| commands.recv().ok()) {
+    loop {
+        activity.reserved.store(ledger.reserved(), Ordering::Relaxed);
+        let Some(command) = next.take().or_else(|| commands.recv().ok()) else { return };
         let (result, done) = match command {
             Command::Append(entries, done) => {
                 next = append(&mut ledger, entries, done, commands, activity);
@@ -96,6 +105,15 @@ fn run(mut ledger: impl Ledger, mut state: State, commands: &Receiver<Command>, 
             Command::Purge(upto) => {
                 // The next command fails with the same error.
                 activity.write(0, || ledger.purge(upto)).ok();
+                continue;
+            }
+            Command::Reserve(bytes) => {
+                let reserve = || {
+                    ledger.reserve(bytes);
+                    Ok(())
+                };
+                // Timed like any write, because it can hang. It never waits for room.
+                activity.write(bytes as usize, reserve).ok();
                 continue;
             }
             Command::Close(done) => {

@@ -10,7 +10,8 @@ pub(crate) const STATUS: u8 = 3;
 pub(crate) const WAIT: u8 = 4;
 /// Keys that were read on the sender, as `Engine::take_hits` returns them.
 pub(crate) const HITS: u8 = 5;
-/// Asks for a `Report`, in JSON. Preview 2 refuses this and the next one.
+/// Asks for a `Report`, in JSON. The request may ask to reserve disk space for a write of some bytes: u64, little-endian. Preview 2
+/// refuses this and the next one.
 pub(crate) const REPORT: u8 = 6;
 /// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
 pub(crate) const CHANGE: u8 = 7;

@@ -30,13 +30,15 @@ pub(super) struct Spares {
     ready: Vec<PathBuf>,
     /// Further files of that length. Their blocks are allocated, and perhaps not written yet.
     reserve: Vec<PathBuf>,
+    /// A file for one record that is longer than a segment. It is used only on a full disk.
+    long: Option<Spare>,
     /// The number of files that the ledger keeps at least: segments, spares and the reserve.
     pub files_min: usize,
 }
 
 impl Spares {
     pub fn new(vfs: Arc<dyn Vfs>, dir: PathBuf, segment_bytes: u64) -> Spares {
-        Spares { vfs, dir, segment_bytes, ready: Vec::new(), reserve: Vec::new(), files_min: 0 }
+        Spares { vfs, dir, segment_bytes, ready: Vec::new(), reserve: Vec::new(), long: None, files_min: 0 }
     }
 
     /// Takes over the unneeded files that a startup has found, and prepares the next segment.
@@ -78,6 +80,17 @@ impl Spares {
         }
     }
 
+    /// Replaces the file for a long record.
+    pub fn reserve_long(&mut self, len: u64) -> Result<()> {
+        // No record has an odd length, so `create` never chooses this name.
+        let spare = create_spare(&*self.vfs, self.dir.join(file_name::spare(len | 1)), len, false, None)?;
+        self.long.replace(spare).map_or(Ok(()), |shorter| self.remove(&shorter.path))
+    }
+
+    pub fn long_len(&self) -> u64 {
+        self.long.as_ref().map_or(0, |spare| spare.capacity)
+    }
+
     /// Keeps an unneeded file as a spare, or removes it.
     pub fn retire(&mut self, path: PathBuf, len: u64, segments: usize) -> Result<()> {
         if len == self.segment_bytes && self.ready.len() < SPARES_MAX {
@@ -115,6 +128,9 @@ impl Spares {
         let Some(path) = self.ready.pop() else {
             let short = capacity / SHORT_PART;
             return match self.create(capacity) {
+                Err(e) if e.kind() == ErrorKind::DiskFull && len <= self.long_len() => {
+                    self.long.take().ok_or(e)
+                }
                 Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => self.create(short),
                 created => created,
             };
@@ -122,10 +138,11 @@ impl Spares {
         Ok(Spare { file: self.open(&path)?, path, capacity })
     }
 
-    /// A file for a record that is longer than a segment. On a full disk it takes the space of unused files.
+    /// A file for a record that is longer than a segment. On a full disk it takes the long file, or the space of unused ones.
     fn create_long(&mut self, len: u64) -> Result<Spare> {
         let needed = len.div_ceil(self.segment_bytes) as usize;
         match self.create(len) {
+            Err(e) if e.kind() == ErrorKind::DiskFull && len <= self.long_len() => self.long.take().ok_or(e),
             Err(e) if e.kind() == ErrorKind::DiskFull && needed <= self.len() => {
                 let unused = std::iter::from_fn(|| self.reserve.pop().or_else(|| self.ready.pop()));
                 let unused: Vec<_> = unused.take(needed).collect();

@@ -71,6 +71,25 @@ fn the_reserve_takes_short_and_long_records_after_other_files_have_filled_the_di
     assert_eq!(indexes(&open().1), [1, 2, 3, 4]);
 }
 
+#[test]
+fn a_reserved_file_is_used_only_on_a_full_disk_and_is_freed_by_a_start() {
+    let disk = empty_disk();
+    let used = || disk.tree().iter().map(|(_, len)| len).sum::<u64>();
+    let (mut ledger, _) = open(&disk).unwrap();
+    ledger.reserve(100_000).unwrap();
+    ledger.append(&[entry(1, 100_000)]).unwrap();
+    disk.set_capacity(Some(used()));
+    assert_eq!(ledger.reserve(20 << 20).unwrap_err().kind(), ErrorKind::DiskFull);
+    ledger.append(&[entry(2, 100_000)]).unwrap();
+    ledger.append(&[entry(3, 10)]).unwrap();
+    assert_eq!(ledger.reserved(), 0);
+    disk.set_capacity(None);
+    let before = used();
+    ledger.reserve(100_000).unwrap();
+    drop(ledger);
+    assert_eq!((indexes(&open(&disk).unwrap().1), used()), (vec![1, 2, 3], before));
+}
+
 // ---- against a model ----
 
 #[derive(Clone, Debug)]

@@ -75,6 +75,11 @@ impl Wal {
         }
     }
 
+    /// Lets the writes that wait for room look again.
+    pub(crate) fn wake_for_room(&self) {
+        self.staging.wake_for_room();
+    }
+
     /// Appended frames that never reached the log.
     pub(crate) fn losses(&self) -> &Losses {
         &self.shared.losses

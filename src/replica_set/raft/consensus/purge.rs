@@ -70,7 +70,8 @@ impl Consensus {
 
     /// Whether this member takes no more entries even for a full disk.
     pub(crate) fn is_backlog_at_limit(&self) -> bool {
-        self.log.bytes() > BACKLOG_BYTES_WHEN_FULL
+        // One long entry may wait for room, and the one before it for its purge.
+        self.log.bytes() > BACKLOG_BYTES_WHEN_FULL + 2 * self.log.longest_bytes()
     }
 
     /// Syncs the data, so that the entries up to here are not needed any more.

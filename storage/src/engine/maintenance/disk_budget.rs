@@ -129,6 +129,7 @@ impl Core {
         let (free, wanted) = (self.free_for_snapshot(), self.next_snapshot_bytes());
         let (spendable, data) = (free.saturating_sub(wanted), self.data_bytes());
         let margin = self.member_margin(spendable);
+        self.disk.spendable.store(spendable, Relaxed);
         self.disk.member_margin.store(margin, Relaxed);
         self.wal.set_space(spendable.saturating_sub(margin), wanted.saturating_sub(free));
         self.disk.lacks_snapshot_room.store(free < data + SNAPSHOT_FILES_BYTES, Relaxed);

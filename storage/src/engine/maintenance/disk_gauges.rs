@@ -19,6 +19,12 @@ pub(crate) struct DiskGauges {
     pub(super) tier_capacity: AtomicU64,
     /// The capacity of the followers that a write needs.
     pub(super) peers_capacity: AtomicU64,
+    /// The longest write for which they have reserved disk space.
+    pub(super) peers_reserve: AtomicU64,
+    /// The length of a write that waits for such a reserve, or 0.
+    pub(super) wanted_reserve: AtomicU64,
+    /// The free bytes beside the room of the next snapshot.
+    pub(super) spendable: AtomicU64,
     /// The bytes that the log of a member leaves free beside the room of the next snapshot.
     pub(super) member_margin: AtomicU64,
     /// The next snapshot may not fit, even without its slack.
@@ -28,12 +34,16 @@ pub(crate) struct DiskGauges {
 
 impl Default for DiskGauges {
     fn default() -> DiskGauges {
-        let [capacity, tier_capacity, peers_capacity] = [UNLIMITED; 3].map(AtomicU64::new);
-        let (member_margin, lacks_snapshot_room, is_shared_with_tier) = Default::default();
+        let [capacity, tier_capacity, peers_capacity, peers_reserve, spendable] =
+            [UNLIMITED; 5].map(AtomicU64::new);
+        let (wanted_reserve, member_margin, lacks_snapshot_room, is_shared_with_tier) = Default::default();
         DiskGauges {
             capacity,
             tier_capacity,
             peers_capacity,
+            peers_reserve,
+            wanted_reserve,
+            spendable,
             member_margin,
             lacks_snapshot_room,
             is_shared_with_tier,

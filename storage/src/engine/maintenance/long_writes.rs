@@ -1,32 +1,87 @@
-//! Refuses a long write that the disks of the followers cannot hold.
+//! Admits a long write only when the followers can store it, whatever then fills their disks.
 //!
-//! A usual write is admitted until the data has reached their capacity, because their reserves take the excess. A longer one would
-//! wait there for room, and so would the deletes behind it.
+//! A usual write fits into the files that each ledger allocates in advance. A longer one would wait there for room, and so would the
+//! deletes behind it. So it first waits until the followers have [reserved](crate::ledger::Ledger::reserve) a file for it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::disk_gauges::UNLIMITED;
 use crate::{
-    engine::core::Core,
+    engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
-    limits::USUAL_ENTRY_BYTES_MAX,
+    ledger::LONG_WRITE_BYTES,
     wal::staging::Urgency,
 };
 
+impl Engine {
+    /// The length of a write that waits for a [reserve of the followers](Self::set_peers_reserve).
+    pub fn wanted_reserve(&self) -> Option<u64> {
+        Some(self.core.disk.wanted_reserve.load(Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Forgets the [wanted reserve](Self::wanted_reserve). The writes that still wait retry, and ask again.
+    pub fn withdraw_wanted_reserve(&self) {
+        if self.core.disk.wanted_reserve.swap(0, Relaxed) > 0 {
+            self.core.wal.wake_for_room();
+        }
+    }
+
+    /// Sets the longest write for which the followers of a quorum have reserved disk space. A long write beyond that fails with
+    /// `Overloaded`, and [`ready`](Self::ready) waits. `u64::MAX` means that they need no reserve.
+    pub fn set_peers_reserve(&self, bytes: u64) {
+        self.core.disk.peers_reserve.store(bytes, Relaxed);
+        if self
+            .wanted_reserve()
+            .is_some_and(|wanted| wanted <= bytes || self.core.disk.peers_capacity.load(Relaxed) == 0)
+        {
+            self.withdraw_wanted_reserve();
+        }
+    }
+
+    /// Notes that the followers have stored a group of this length. A long one may have used their reserve.
+    pub fn spend_peers_reserve(&self, bytes: usize) {
+        let reserve = &self.core.disk.peers_reserve;
+        if bytes as u64 > LONG_WRITE_BYTES && reserve.load(Relaxed) != UNLIMITED {
+            reserve.store(0, Relaxed);
+        }
+    }
+
+    /// Whether a reserve of this many bytes would leave room for the next snapshot of this node. Waits for no disk.
+    pub fn can_spare(&self, bytes: u64) -> bool {
+        bytes <= self.core.disk.spendable.load(Relaxed)
+    }
+}
+
 impl Core {
-    /// Refuses a write that adds data while the followers are full, or have no room for its `bytes`.
+    /// Refuses a write of this many bytes that the followers cannot store, or not yet.
     #[inline]
     pub(crate) fn check_peers_for(&self, bytes: usize, urgency: Urgency) -> Result<()> {
         self.check_peers(urgency)?;
-        if bytes as u64 <= USUAL_ENTRY_BYTES_MAX || urgency != Urgency::Write {
-            return Ok(());
-        }
-        let room =
-            self.disk.peers_capacity.load(Relaxed).saturating_sub(self.index.budget().used().live_bytes());
-        if bytes as u64 <= room {
+        if bytes as u64 <= LONG_WRITE_BYTES { Ok(()) } else { self.check_long(bytes as u64, urgency) }
+    }
+
+    #[cold]
+    fn check_long(&self, bytes: u64, urgency: Urgency) -> Result<()> {
+        let capacity = self.disk.peers_capacity.load(Relaxed);
+        let room = capacity.saturating_sub(self.index.budget().used().live_bytes());
+        let fits = bytes <= room || urgency != Urgency::Write;
+        if fits && bytes <= self.disk.peers_reserve.load(Relaxed) {
             return Ok(());
         }
         self.wal.check_run()?;
+        if fits && capacity > 0 {
+            self.disk.wanted_reserve.store(bytes, Relaxed);
+            return Err(Error::new(
+                ErrorKind::Overloaded,
+                "the followers are reserving disk space for this write",
+            ));
+        }
         let what = "the disk is too full for this write on too many members of the replica set: free some space there or delete entries";
         Err(Error::new(ErrorKind::DiskFull, format!("{what}, bytes={bytes} room={room}")))
+    }
+
+    /// Whether a write of about this many bytes would only ask for a reserve again.
+    pub(crate) fn awaits_reserve(&self, bytes: u64) -> bool {
+        (1..=bytes.saturating_mul(2)).contains(&self.disk.wanted_reserve.load(Relaxed))
     }
 }

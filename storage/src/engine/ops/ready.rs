@@ -49,7 +49,7 @@ impl Ready {
         }
         let in_log = self.core.wal.admit(frame, self.core.removal_allowance(), Urgency::Write).map(drop);
         match in_log.and_then(|()| self.core.index.check_resident(Mark::Write)) {
-            Ok(()) => Ok(true),
+            Ok(()) => Ok(!self.core.awaits_reserve(self.bytes)),
             Err(e) if e.kind() == ErrorKind::Overloaded => Ok(false),
             Err(e) => Err(e),
         }

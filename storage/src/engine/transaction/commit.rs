@@ -219,13 +219,14 @@ impl Engine {
 impl Core {
     /// Checks that the log has room for a frame of this many bytes; without background threads it makes room.
     pub(super) fn admit_bytes(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<()> {
+        self.check_peers_for(bytes, urgency)?;
         self.wal.admit(frame_len_max(bytes as u64), extra, urgency).map(drop)
     }
 
     /// Reserves room in the log, for a caller that holds locks.
     fn admit_locked(&self, bytes: usize, extra: u64, urgency: Urgency) -> Result<Permit<'_>, Retry> {
-        self.check_peers_for(bytes, urgency)?;
-        self.wal.try_admit(frame_len_max(bytes as u64), extra, urgency).map_err(|error| match error.kind() {
+        let admit = |()| self.wal.try_admit(frame_len_max(bytes as u64), extra, urgency);
+        self.check_peers_for(bytes, urgency).and_then(admit).map_err(|error| match error.kind() {
             ErrorKind::Overloaded | ErrorKind::DiskFull => Retry::Log { bytes, extra, urgency },
             _ => Retry::Never(error),
         })
