@@ -2,7 +2,7 @@
 """Measures a build of Emberkeep beside Valkey and etcd, or beside another build.
 
 Prints "ours / theirs = median ratio (range)" for each row. A row with an error or a miss has no result, and the exit code is then 1.
-docs/benchmarks.md describes the rows.
+docs/benchmarks.md describes the rows. The pattern `headlines` selects those of the README.
 """
 
 import argparse
@@ -15,7 +15,7 @@ from contextlib import closing
 from fnmatch import fnmatch
 from pathlib import Path
 
-from runner import page, rows, tables
+from runner import headlines, page, rows, tables
 from runner.results import Result, rounded
 from runner.rounds import Rounds
 from runner.setup import TARGET, Failed, Options, install_tools
@@ -75,7 +75,7 @@ def parse_flags() -> argparse.Namespace:
     add("--seconds", type=float, default=0.7, help="time of each side in a round (default: %(default)s)")
     add = parser.add_mutually_exclusive_group().add_argument
     add("--against", type=absolute, metavar="BINARY", help="compare with this build instead of Valkey and etcd")
-    add("--write", action="store_true", help="replace the selected rows in docs/benchmarks.md, .json and .svg")
+    add("--write", action="store_true", help="replace the selected rows in docs/benchmarks.md, .json and .svg, and in the README")
     add("--out", type=absolute, metavar="DIR", help="like --write, but into another directory and for any build")
     flags = parser.parse_intermixed_args()
     for pattern in flags.patterns:
@@ -92,6 +92,8 @@ def parse_flags() -> argparse.Namespace:
 
 
 def matches(name: str, pattern: str) -> bool:
+    if pattern == "headlines":
+        return name in headlines.ROWS
     return fnmatch(name, pattern) or fnmatch(name, f"{pattern.rstrip('/')}/*")
 
 

@@ -1,6 +1,6 @@
 """Updates the documentation after each row, so that an interrupted run keeps its results.
 
-`benchmarks.json` holds the samples. The chart and the marked blocks of `benchmarks.md` are generated from it.
+`benchmarks.json` holds the samples. The chart and the marked blocks of `benchmarks.md` and the README are generated from it.
 """
 
 import os
@@ -8,7 +8,7 @@ import platform
 import re
 from pathlib import Path
 
-from . import chart, results, tables
+from . import chart, headlines, results, tables
 from .results import Result
 from .setup import ROOT, TARGET, TOOLS, VALKEY, Options, output_of
 
@@ -23,19 +23,32 @@ def update(directory: Path, order: list[str], measured: dict[str, Result]) -> No
     directory.mkdir(parents=True, exist_ok=True)
     replace(directory / "benchmarks.json", results.dump(rows))
     replace(directory / "benchmarks.svg", chart.svg(rows))
-    text = BLOCK.sub(lambda found: f"{found[1]}\n{block(found[2], rows)}\n\n", (DOCS / "benchmarks.md").read_text())
-    replace(directory / "benchmarks.md", text)
+    replace(directory / "benchmarks.md", filled(DOCS / "benchmarks.md", rows))
+    if directory == DOCS:
+        replace(ROOT / "README.md", filled(ROOT / "README.md", rows))
+
+
+def filled(page: Path, rows: dict[str, Result]) -> str:
+    return BLOCK.sub(lambda found: f"{found[1]}\n{block(found[2], rows)}\n\n", page.read_text())
 
 
 def block(name: str, rows: dict[str, Result]) -> str:
-    if name != "summary":
-        return tables.markdown(name, rows)
+    if name == "summary":
+        return f"![Memory and throughput relative to Valkey](benchmarks.svg)\n\n{conditions_of(rows)}"
+    if name == "headlines":
+        shown = {row: result for row, result in rows.items() if row in headlines.ROWS}
+        return f"{headlines.markdown(shown)}\n\n{conditions_of(shown)}" if shown else ""
+    return tables.markdown(name, rows)
+
+
+def conditions_of(rows: dict[str, Result]) -> str:
+    """States the usual conditions, and names the rows that were measured under others."""
     names: dict[str, list[str]] = {}
     for row, result in rows.items():
         names.setdefault(result.conditions, []).append(f"`{row}`")
     usual, *others = sorted(names, key=lambda each: -len(names[each]))
     exceptions = [f"For {', '.join(names[each])}: {each}" for each in others]
-    return "\n\n".join(["![Memory and throughput relative to Valkey](benchmarks.svg)", usual, *exceptions])
+    return "\n\n".join([usual, *exceptions])
 
 
 def conditions(options: Options) -> str:
