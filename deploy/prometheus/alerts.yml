@@ -22,7 +22,7 @@ groups:
         annotations:
           summary: "A replica set cannot commit writes"
           action: "Run `emberkeep cluster status`. It names the cause: silent nodes, full or stalled disks, or bad links."
-          runbook: docs/production.md#emberkeepwritesblocked-a-replica-set-cannot-commit
+          runbook: docs/monitoring.md#emberkeepwritesblocked-a-replica-set-cannot-commit
 
   - name: emberkeep-service
     rules:
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not answered for 3 minutes"
           action: Read the end of its log. It says why the server has stopped, or how far a long start has come.
-          runbook: docs/production.md#emberkeepdown-a-server-does-not-answer
+          runbook: docs/monitoring.md#emberkeepdown-a-server-does-not-answer
 
       - alert: EmberkeepRestarts
         expr: changes(process_start_time_seconds{job="emberkeep"}[30m]) > 3
@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} was restarted {{ $value }} times in half an hour"
           action: Read the last lines before a restart in its log. They name the cause and the exit code.
-          runbook: docs/production.md#emberkeeprestarts-a-server-restarts-again-and-again
+          runbook: docs/monitoring.md#emberkeeprestarts-a-server-restarts-again-and-again
 
       - alert: EmberkeepNoPrimary
         expr: emberkeep_replica_set_has_primary == 0
@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no primary and takes no writes"
           action: "Run `emberkeep cluster status`. Start the nodes that it calls silent."
-          runbook: docs/production.md#emberkeepnoprimary-a-replica-set-takes-no-writes
+          runbook: docs/monitoring.md#emberkeepnoprimary-a-replica-set-takes-no-writes
 
       - alert: EmberkeepNodeMissing
         expr: max without (instance) (emberkeep_replica_set_nodes{state="silent"}) > 0
@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: "A replica set misses {{ $value }} of its nodes"
           action: "Run `emberkeep cluster status`. Start the silent node again, or replace it."
-          runbook: docs/production.md#emberkeepnodemissing-a-node-of-a-replica-set-is-silent
+          runbook: docs/monitoring.md#emberkeepnodemissing-a-node-of-a-replica-set-is-silent
 
       - alert: EmberkeepNodeBroken
         expr: max without (instance) (emberkeep_replica_set_nodes{state="broken"}) > 0
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: "In a replica set {{ $value }} of the nodes answer, but cannot do their part"
           action: "Run `emberkeep cluster status`. It names the node and its problem. Repair or replace that node."
-          runbook: docs/production.md#emberkeepnodebroken-a-node-of-a-replica-set-cannot-do-its-part
+          runbook: docs/monitoring.md#emberkeepnodebroken-a-node-of-a-replica-set-cannot-do-its-part
 
       - alert: EmberkeepErrors
         expr: |
@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of the HTTP requests"
           action: Look at the errors by code on the board, or in emberkeep_http_errors_total.
-          runbook: docs/production.md#emberkeeperrors-http-requests-fail
+          runbook: docs/monitoring.md#emberkeeperrors-http-requests-fail
 
       - alert: EmberkeepRedisErrors
         expr: |
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers {{ $value | humanizePercentage }} of the Redis commands with an error"
           action: "Run `redis-cli INFO commandstats`: failed_calls counts the errors of each command."
-          runbook: docs/production.md#emberkeeprediserrors-redis-commands-fail
+          runbook: docs/monitoring.md#emberkeeprediserrors-redis-commands-fail
 
       - alert: EmberkeepConnectionsRefused
         expr: increase(emberkeep_redis_rejected_connections_total[5m]) > 0
@@ -109,7 +109,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses Redis clients because there are too many connections"
           action: "Find the program that opens them: `redis-cli CLIENT LIST`."
-          runbook: docs/production.md#emberkeepconnectionsrefused-too-many-connections
+          runbook: docs/monitoring.md#emberkeepconnectionsrefused-too-many-connections
 
       - alert: EmberkeepFileDescriptors
         expr: process_open_fds{job="emberkeep"} / process_max_fds{job="emberkeep"} > 0.8
@@ -118,7 +118,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           action: Raise LimitNOFILE (systemd) or `ulimit -n` to 16384 or more, and restart the server.
-          runbook: docs/production.md#emberkeepfiledescriptors-few-file-descriptors-are-left
+          runbook: docs/monitoring.md#emberkeepfiledescriptors-few-file-descriptors-are-left
 
   - name: emberkeep-data
     rules:
@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: "The log of {{ $labels.instance }} has stopped: a write or sync has failed"
           action: Check the disk with `dmesg`. Move the data to another disk before you trust this one again.
-          runbook: docs/production.md#emberkeeplogstopped-the-disk-has-refused-a-write
+          runbook: docs/monitoring.md#emberkeeplogstopped-the-disk-has-refused-a-write
 
       - alert: EmberkeepDiskFull
         expr: emberkeep_disk_full == 1
@@ -138,7 +138,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes because its disk is full"
           action: Free space on the disk of the data directory, or delete keys. Writes resume by themselves.
-          runbook: docs/production.md#emberkeepdiskfull-writes-are-refused
+          runbook: docs/monitoring.md#emberkeepdiskfull-writes-are-refused
 
       - alert: EmberkeepTierFailing
         expr: emberkeep_tier_failing == 1
@@ -147,7 +147,7 @@ groups:
         annotations:
           summary: "The disk of the SSD tier of {{ $labels.instance }} is full, hangs or refuses writes"
           action: Free space on that disk, or restart the node with another --tier-dir. Nothing is lost.
-          runbook: docs/production.md#emberkeeptierfailing-the-disk-of-the-tier-has-a-fault
+          runbook: docs/monitoring.md#emberkeeptierfailing-the-disk-of-the-tier-has-a-fault
 
       # A server with `--fsync never` syncs only for snapshots, and a replica set keeps unsynced writes in its ledger:
       # neither is at risk. EmberkeepNodeDiskSlow watches the disks of a replica set.
@@ -162,7 +162,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B that it could not sync for minutes"
           action: The disk hangs. Check it with `dmesg`, and promote a replica if there is one.
-          runbook: docs/production.md#emberkeepunsynceddata-the-disk-hangs
+          runbook: docs/monitoring.md#emberkeepunsynceddata-the-disk-hangs
 
       # The other nodes hide one slow disk from clients, until one of them fails. The median ignores single slow writes.
       - alert: EmberkeepNodeDiskSlow
@@ -172,7 +172,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow or has stalled: a write takes {{ $value | humanizeDuration }}"
           action: Check the disk with `dmesg`, and look for other programs that write to it. Replace the node if it stays slow.
-          runbook: docs/production.md#emberkeepnodediskslow-one-node-of-a-replica-set-has-a-slow-disk
+          runbook: docs/monitoring.md#emberkeepnodediskslow-one-node-of-a-replica-set-has-a-slow-disk
 
       - alert: EmberkeepDamagedData
         expr: emberkeep_scrub_damaged_total > emberkeep_scrub_repaired_total
@@ -181,7 +181,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has damaged files that it could not repair"
           action: "Do not stop the server. Its memory has the data: run `curl -X POST localhost:8080/v1/snapshots?wait=true`."
-          runbook: docs/production.md#emberkeepdamageddata-damage-that-is-not-repaired
+          runbook: docs/monitoring.md#emberkeepdamageddata-damage-that-is-not-repaired
 
       - alert: EmberkeepDamageRepaired
         expr: increase(emberkeep_scrub_repaired_total[1d]) > 0
@@ -189,7 +189,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found and repaired damaged files"
           action: Nothing is lost. Check the disk and replace it if this happens again.
-          runbook: docs/production.md#emberkeepdamagerepaired-the-disk-has-damaged-files
+          runbook: docs/monitoring.md#emberkeepdamagerepaired-the-disk-has-damaged-files
 
       # A snapshot is due after 2 GiB of log at the latest (--max-replay), and is not much larger than the data in memory.
       - alert: EmberkeepSnapshotOverdue
@@ -199,7 +199,7 @@ groups:
         annotations:
           summary: "A restart of {{ $labels.instance }} would read {{ $value | humanize1024 }}B: there is no recent snapshot"
           action: "Search its log for `no snapshot`. The line names the cause."
-          runbook: docs/production.md#emberkeepsnapshotoverdue-there-is-no-recent-snapshot
+          runbook: docs/monitoring.md#emberkeepsnapshotoverdue-there-is-no-recent-snapshot
 
       - alert: EmberkeepSnapshotFailing
         expr: emberkeep_snapshot_last_failed == 1
@@ -208,7 +208,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot take a snapshot, so its log keeps growing"
           action: "Run `emberkeep health` there. The check `snapshot` names the cause."
-          runbook: docs/production.md#emberkeepsnapshotfailing-the-last-snapshot-has-failed
+          runbook: docs/monitoring.md#emberkeepsnapshotfailing-the-last-snapshot-has-failed
 
       # For a backup every five minutes. A node that was never backed up has no such metric.
       - alert: EmberkeepBackupOld
@@ -218,7 +218,7 @@ groups:
         annotations:
           summary: "The last complete backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           action: "Run the backup command by hand. It names the cause."
-          runbook: docs/production.md#emberkeepbackupold-there-is-no-recent-backup
+          runbook: docs/monitoring.md#emberkeepbackupold-there-is-no-recent-backup
 
       - alert: EmberkeepCertificateExpiring
         expr: emberkeep_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -227,7 +227,7 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
           action: "Replace the files of --tls-cert and --tls-key. No restart is needed."
-          runbook: docs/production.md#emberkeepcertificateexpiring-the-tls-certificate-ends-soon
+          runbook: docs/monitoring.md#emberkeepcertificateexpiring-the-tls-certificate-ends-soon
 
       - alert: EmberkeepReplicaBehind
         expr: emberkeep_replica_staleness_seconds > 60
@@ -236,7 +236,7 @@ groups:
         annotations:
           summary: "The data of the replica {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           action: "Run `curl localhost:8080/health` on the replica. It says why it does not follow."
-          runbook: docs/production.md#emberkeepreplicabehind-a-replica-does-not-keep-up
+          runbook: docs/monitoring.md#emberkeepreplicabehind-a-replica-does-not-keep-up
 
       # What clients feel of the syncs. In a replica set the disks of a majority are in it, which no metric of syncs shows.
       - alert: EmberkeepSlowSyncs
@@ -248,7 +248,7 @@ groups:
         annotations:
           summary: "One reply in a hundred waits {{ $value | humanizeDuration }} for the disk of {{ $labels.instance }}"
           action: "Run `emberkeep doctor --data-dir DIR` there, and look for other programs that write to this disk."
-          runbook: docs/production.md#emberkeepslowsyncs-the-disk-is-slow
+          runbook: docs/monitoring.md#emberkeepslowsyncs-the-disk-is-slow
 
   - name: emberkeep-cache
     rules:
@@ -264,7 +264,7 @@ groups:
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the reads on {{ $labels.instance }} find their key, a fifth less than in the last day"
           action: Compare evictions, expiries and the memory limit on the board with yesterday.
-          runbook: docs/production.md#emberkeephitratiodropped-more-reads-miss
+          runbook: docs/monitoring.md#emberkeephitratiodropped-more-reads-miss
 
       # Evictions of a start are one event, not a rate.
       - alert: EmberkeepEvictionStorm
@@ -276,7 +276,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} evicts half of its entries every 10 minutes"
           action: Raise --max-memory, or write less that is read only once.
-          runbook: docs/production.md#emberkeepevictionstorm-entries-leave-within-minutes
+          runbook: docs/monitoring.md#emberkeepevictionstorm-entries-leave-within-minutes
 
       # A cache of evictable entries is full on purpose.
       - alert: EmberkeepNearlyFull
@@ -287,7 +287,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value | humanizePercentage }} full of entries that it cannot evict: it will refuse writes"
           action: Raise --max-memory, or delete entries.
-          runbook: docs/production.md#emberkeepnearlyfull-a-store-without-eviction-fills-up
+          runbook: docs/monitoring.md#emberkeepnearlyfull-a-store-without-eviction-fills-up
 
       - alert: EmberkeepMemoryHigh
         expr: |
@@ -298,7 +298,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanize1024 }}B, much more than --max-memory allows for"
           action: Check that the machine or container has room, and read `curl localhost:8080/v1/stats`.
-          runbook: docs/production.md#emberkeepmemoryhigh-the-process-is-larger-than-planned
+          runbook: docs/monitoring.md#emberkeepmemoryhigh-the-process-is-larger-than-planned
 
       - alert: EmberkeepHotKey
         expr: |
@@ -309,4 +309,4 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the reads on {{ $labels.instance }} go to one key"
           action: "Run `curl localhost:8080/v1/hotkeys`. Keep this value in the application for a second."
-          runbook: docs/production.md#emberkeephotkey-one-key-takes-most-reads
+          runbook: docs/monitoring.md#emberkeephotkey-one-key-takes-most-reads

@@ -74,12 +74,12 @@ tests:
             exp_annotations:
               summary: dead has not answered for 3 minutes
               action: Read the end of its log. It says why the server has stopped, or how far a long start has come.
-              runbook: docs/production.md#emberkeepdown-a-server-does-not-answer
+              runbook: docs/monitoring.md#emberkeepdown-a-server-does-not-answer
           - exp_labels: { severity: critical, job: emberkeep, instance: all of a set, set: "2" }
             exp_annotations:
               summary: all of a set has not answered for 3 minutes
               action: Read the end of its log. It says why the server has stopped, or how far a long start has come.
-              runbook: docs/production.md#emberkeepdown-a-server-does-not-answer
+              runbook: docs/monitoring.md#emberkeepdown-a-server-does-not-answer
 
   - name: EmberkeepRestarts
     interval: 1m

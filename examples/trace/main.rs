@@ -8,7 +8,7 @@
 //! The first prints the hit ratio of one policy. The second replays every trace of the table, with
 //! every policy that the table has a row for, at every capacity, once with one stripe and once with
 //! as many as the engine chooses; it ends with exit code 1 if a ratio is farther from the table
-//! than is allowed. `--write docs/eviction.md` puts the results into that file and a chart beside
+//! than is allowed. `--write docs/hit-ratios.md` puts the results into that file and a chart beside
 //! it.
 //!
 //! Each request is a get; on a miss the object is put. No disk is used: the engine writes its log to a simulated one that

@@ -3,9 +3,9 @@
 
 #![expect(clippy::disallowed_methods, reason = "a file of the sources, and no data")]
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
-use super::manual::{commands, missing};
+use super::{command::table::TABLE, manual::missing};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/COMPAT.md");
 
@@ -15,6 +15,19 @@ fn replaced(text: &str, name: &str, content: &str) -> String {
     let from = text.find(&begin).expect("the file has the mark") + begin.len();
     let to = from + text[from..].find(&end).expect("the file has the closing mark");
     format!("{}{content}{}", &text[..from], &text[to..])
+}
+
+/// The names of the supported commands, by group. `/docs/redis` has their descriptions.
+fn commands() -> String {
+    let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for command in TABLE.iter() {
+        groups.entry(command.group).or_default().push(command.name);
+    }
+    let line = |(group, mut names): (&str, Vec<&str>)| {
+        names.sort_unstable();
+        format!("* {group}: `{}`\n", names.join("` `").to_uppercase())
+    };
+    groups.into_iter().map(line).collect()
 }
 
 #[test]

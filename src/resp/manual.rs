@@ -23,7 +23,7 @@ fn page() -> String {
 }
 
 /// The table of supported commands.
-pub(super) fn commands() -> String {
+fn commands() -> String {
     let mut out = String::from("| group | command | since | what it does |\n| --- | --- | --- | --- |\n");
     let mut sorted: Vec<&Command> = TABLE.iter().collect();
     sorted.sort_by_key(|command| (command.group, command.name));

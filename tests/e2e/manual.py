@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -B
-"""Runs every shell block of the pages on backups, clusters and production, and checks what the text promises about it.
+"""Runs every shell block of the pages on operating a server, and checks what the text promises about it.
 
 manual.py <the emberkeep binary>
 
@@ -10,18 +10,17 @@ temporary directory. A block that no procedure here runs fails the check.
 import json
 import os
 import re
-import signal
 import sys
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from harness import Process, Site, request, until
+from harness import Client, Process, Site, request, until
 
-PAGES = ["backup", "cluster", "cluster-reference", "production"]
-# These lines are skipped: `journalctl` needs systemd, `.ci/deep` is a check itself, and `crash-test` has its own, shorter tests.
-NOT_HERE = ("journalctl", ".ci/deep", "emberkeep crash-test")
+PAGES = ["backup", "monitoring", "production", "recovery", "replication", "scaling"]
+# `journalctl` is skipped, because it needs systemd.
+NOT_HERE = "journalctl"
 KEYS = [f"key{number}" for number in range(40)]
 
 
@@ -67,7 +66,7 @@ def run(lines: list[str], until_ready: bool = True) -> str:
     for line in lines:
         print(line, flush=True)
         line = re.sub(r"(?<= )/(backups|tmp|etc|var)/", rf"{PLACE}/\1/", line).replace("curl ", "curl -fsS ")
-        if line.startswith(("emberkeep --", "emberkeep dev")):
+        if line.startswith("emberkeep --"):
             named = re.search(r"--port[ =]:?(\d+)", line)
             port = int(named[1]) if named else 8080
             assert port not in SERVERS, f"port {port} is taken"
@@ -126,17 +125,17 @@ def one_server() -> None:
     (PLACE / "var/lib/emberkeep").mkdir(parents=True)
     (PLACE / "etc/emberkeep/emberkeep.toml").write_text('max-memory = "60%"\n')
     # `doctor` judges this machine, and warns with exit code 1.
-    assert "memory" in run([f"{line} || [ $? = 1 ]" for line in block("production", "Install")])
-    assert "valid" in run(block("production", "Install"))
+    assert "memory" in run([f"{line} || [ $? = 1 ]" for line in block("production", "Checklist")])
+    assert "valid" in run(block("production", "Checklist"))
     run(["emberkeep --port 8080"])
     write(8080, "earlier")
-    assert "any moment" in run(block("backup", "Back up and restore"))
+    assert "any moment" in run(block("backup", "Backup and restore"))
     moment = datetime.now(UTC).isoformat()
     time.sleep(0.1)
     write(8080, "last")
     assert run(block("backup", "Every five minutes")) == ""
-    for heading in ["Back up", "Alerts", "EmberkeepDamagedData", "EmberkeepEvictionStorm"]:
-        run(block("production", heading))
+    for heading in ["Alerts", "EmberkeepDamagedData", "EmberkeepEvictionStorm"]:
+        run(block("monitoring", heading))
     assert json.loads(ask(8080, "/v1/config") or "")["max_bytes"] == 4 << 30
     run(block("backup", "A drill, once a month"))
     expect(8099, "last")
@@ -152,31 +151,46 @@ def one_server() -> None:
         expect(8080, value)
 
 
+def damaged_files() -> None:
+    begin("damaged")
+    run(["emberkeep --port 8080"])
+    write(8080, "intact")
+    write(8080, "damaged")
+    restart = kill(8080)
+    for segment in Path("emberkeep-data/wal").glob("*.wal"):
+        segment.write_bytes(segment.read_bytes().replace(b"damaged", b"DAMAGED", 1))
+    SITE.run(restart[0], cwd=Path.cwd()).ends(6)
+    verify, preview, repair = block("recovery", "Damaged files")
+    for line in (verify, preview):
+        SITE.run(["bash", "-c", line], cwd=Path.cwd()).ends(6)
+    run([repair, *restart])
+    expect(8080, "intact")
+
+
+def read_replica() -> None:
+    begin("replica")
+    run(["emberkeep --port 8080", *block("replication", "Read replicas")])
+    write(8080, "copied")
+    until(lambda: Client(6390)(f"GET {KEYS[-1]}") == "copied", "the copy")
+    run(block("replication", "Promote a read replica"))
+    kill(8080)
+    expect(8090, "copied")
+    write(8090, "promoted")
+
+
 def replica_set() -> list[str]:
     """Runs the blocks on replica sets. Returns the lines that start a new set."""
     begin("set")
-    dev, hello, after_kill = (block("cluster", "Three nodes in five minutes") for _ in range(3))
-    nodes = block("cluster", "Form a replica set")
-    run(dev)
-    ready(8081, 8082)
-    assert "hello" in run(hello)
-    run(["emberkeep cluster transfer node1"])
-    os.kill(int(re.findall(r"pid (\d+)", SERVERS[8080][0].output())[0]), signal.SIGKILL)
-    until(lambda: status(8081).get("primary") in ("node2", "node3"), "a failover")
-    run(after_kill)
-    until(lambda: ask(8080, "/v1/keys/greeting") == "still here", "the restart")
-    platform, _ = SERVERS.pop(8080)
-    platform.child.terminate()
-    platform.ends(0)
+    nodes = block("replication", "Form a replica set")
     run(nodes)
-    run(["emberkeep cluster transfer node2", *block("cluster", "Settings of the set")])
+    run(["emberkeep cluster transfer node2", *block("production", "Settings of the set")])
     until(lambda: json.loads(ask(8082, "/v1/config") or "")["max_bytes"] == 2 << 30, "the new limit")
     write(8080, "set")
     run(["emberkeep cluster transfer node1"])
 
     peers = ",".join(f"localhost:{port}" for port in range(8080, 8083))
     changes = ["Change the nodes", "Add a node", "Replace a node", "Remove a node", "Move the primary"]
-    look, add, replace, remove, transfer = (line for heading in changes for line in block("cluster", heading))
+    look, add, replace, remove, transfer = (line for heading in changes for line in block("replication", heading))
     for number, line in [(4, add), (5, replace)]:
         run([f"emberkeep --node-id=node{number} --port=:809{number} --resp-port off --peers={peers}"], until_ready=False)
         SERVERS[8090 + number][0].says("does not know this node")
@@ -187,9 +201,9 @@ def replica_set() -> list[str]:
     assert "node5" in run([look])
 
     kill(*SERVERS)
-    run([line.replace("cache1", "node3") for line in block("cluster", "When most nodes are lost for good")])
+    run([line.replace("cache1", "node3") for line in block("recovery", "When most nodes are lost for good")])
     # The lone node with its data founds a set with two empty ones.
-    (founder,) = block("cluster", "Start from existing data")
+    (founder,) = block("replication", "Start from existing data")
     run(["mv emberkeep-data/node3 recovered", "rm -r emberkeep-data", "mv recovered emberkeep-data"])
     run([founder, *(f"{line} --data-dir empty{number}" for number, line in enumerate(nodes[1:]))])
     expect(8082, "set")
@@ -200,15 +214,15 @@ def cluster(first_set: list[str]) -> None:
     begin("cluster")
     run(first_set)
     write(8080, "cluster")
-    run(block("cluster", "From three nodes to six"))
+    run(block("scaling", "From three nodes to six"))
     settle(8080, 0.5)
     assert "all 2 sets" in run(block("backup", "A cluster"))
     expect(9083, "cluster")
     kill(9080, 9083, 8083, 8084, 8085)
-    *restore, start = block("backup", "Replace a lost set or node")
+    *restore, start = block("recovery", "Replace a lost set")
     run([*restore, start.replace("--data-dir", "--port 8086 --resp-port 6386 --data-dir")])
     expect(8080, "cluster")
-    more, nothing = block("cluster", "Rebalance or remove a set")
+    more, nothing = block("scaling", "Rebalance or remove a set")
     for line, share in [(more, 0.75), (nothing, 0.0)]:
         run([line])
         settle(8080, share)
@@ -219,6 +233,8 @@ def cluster(first_set: list[str]) -> None:
 def main() -> None:
     with SITE:
         one_server()
+        damaged_files()
+        read_replica()
         cluster(replica_set())
     unrun = [(section, lines) for section, blocks in BLOCKS.items() for lines in blocks if lines]
     assert not unrun, f"no procedure runs {unrun}"

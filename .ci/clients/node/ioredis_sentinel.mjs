@@ -11,7 +11,7 @@ const redis = new Redis(options);
 // Lost connections are reported here too. ioredis reconnects by itself.
 redis.on("error", () => {});
 
-// The detector ends its client if `+switch-master` arrives during a reconnect. This is the remedy of docs/cluster.md.
+// The detector ends its client if `+switch-master` arrives during a reconnect. This is the remedy of docs/clients.md.
 const detecting = new Redis({ ...options, failoverDetector: true });
 let ends = 0;
 detecting.on("error", () => {});

@@ -1,4 +1,4 @@
-//! Prints the figures of `docs/benchmarks.md` for a round trip of 80 ms. The test asserts no timing, only that the remote site
+//! Prints the latency, the lag and the pauses for a round trip of 80 ms. The test asserts no timing, only that the remote site
 //! catches up and that no write is lost.
 
 use std::{

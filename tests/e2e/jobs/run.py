@@ -107,7 +107,7 @@ class OneAddress(Emberkeep):
     def start(self, args: argparse.Namespace) -> None:
         self.proxy, self.primary_ports = self.site.port(), [self.site.port() for _ in NODES]
         super().start(args)
-        # These are the settings of docs/primary-port.md.
+        # These are the settings of docs/clients.md.
         (self.site.path / "haproxy.cfg").write_text(
             f"listen cache\nbind 127.0.0.1:{self.proxy}\nmode tcp\nbalance roundrobin\noption redispatch\n"
             "timeout connect 2s\ntimeout client 24h\ntimeout server 24h\n"
