@@ -29,8 +29,25 @@ pub const RECYCLER: Recycler = Recycler;
 const PAGE_LEN: usize = 4096;
 
 /// An allocation of at least this many bytes gets a mapping of its own, in whole pages. A lower
-/// threshold would waste too much of a page, a higher one would leave too much to the heap.
+/// threshold would waste too much of a page, a higher one would leave too much to the heap. With pages
+/// above 4 KiB, [`tune`] sets a higher threshold.
 pub const MAPPED_MIN: usize = 16 << 10;
+
+/// The threshold for mappings on this machine.
+///
+/// Charges assume pages of 4 KiB, because they must be equal on all nodes. Larger pages therefore hold only allocations for which the
+/// uncharged rest of the last page is at most 3 %.
+pub(crate) fn mapped_min() -> usize {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: sysconf takes a number and returns one.
+        let page_len = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(PAGE_LEN);
+        if page_len > PAGE_LEN {
+            return 32 * page_len;
+        }
+    }
+    MAPPED_MIN
+}
 
 /// The maximum number of such mappings; further allocations use the heap. Half of the default limit
 /// of Linux per process, because threads and files need mappings too.
@@ -49,7 +66,7 @@ pub fn tune() {
         // SAFETY: mallopt takes two numbers, keeps no pointer, and locks the heap itself. It may
         // refuse (it returns 0 then), which changes nothing.
         unsafe {
-            libc::mallopt(libc::M_MMAP_THRESHOLD, MAPPED_MIN as i32);
+            libc::mallopt(libc::M_MMAP_THRESHOLD, mapped_min() as i32);
             libc::mallopt(libc::M_MMAP_MAX, MAPPINGS_MAX);
         }
     }

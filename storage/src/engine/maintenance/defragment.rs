@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::{
-    allocator::{MAPPED_MIN, trim},
+    allocator::{mapped_min, trim},
     engine::core::Engine,
     index::{Index, blob::Blob, slab::Slot},
 };
@@ -49,6 +49,7 @@ impl Pass {
     }
 
     fn stripe(&mut self, index: &Index, number: usize) {
+        let mapped_min = mapped_min();
         let (slots, mut large) = (index.lock(number).slots() as Slot, Vec::new());
         for first in (0..slots).step_by(CHUNK) {
             let mut stripe = index.lock(number);
@@ -57,7 +58,7 @@ impl Pass {
                     Some(blob) if blob.large().is_some() => large.push(slot),
                     Some(blob)
                         if self.covers(blob.address())
-                            && (blob.is_cold() || blob.value().len() < MAPPED_MIN) =>
+                            && (blob.is_cold() || blob.value().len() < mapped_min) =>
                     {
                         self.blobs.push(std::mem::replace(blob, blob.reallocated()))
                     }
@@ -66,7 +67,7 @@ impl Pass {
             }
         }
         let mut visit = |leaf: &mut Arc<[u8]>| {
-            if self.covers(leaf.as_ptr()) && leaf.len() < MAPPED_MIN {
+            if self.covers(leaf.as_ptr()) && leaf.len() < mapped_min {
                 self.leaves.push(std::mem::replace(leaf, leaf[..].into()));
             }
         };
