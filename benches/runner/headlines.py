@@ -20,7 +20,7 @@ ROWS = {
 def markdown(results: dict[str, Result]) -> str:
     lines = ["| load | measure | Emberkeep ÷ Valkey | better |", "| --- | --- | ---: | --- |"]
     for name, label in ROWS.items():
-        measure, metric = ("memory", "bytes") if name.startswith("memory/") else ("throughput", "rate")
+        measure, metric = ("memory per key", "bytes") if name.startswith("memory/") else ("throughput", "rate")
         if name in results and (ratio := results[name].ratio(metric)):
             better = "tie" if ratio.is_tie else "Emberkeep" if (ratio.median > 1) == (metric == "rate") else "Valkey"
             lines.append(f"| {label} | {measure} | {str(ratio).removesuffix(' tie')} | {better} |")
