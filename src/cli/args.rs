@@ -18,7 +18,7 @@ use super::{
     key::KeyFlags,
     node,
     serve_flags::ServeFlags,
-    tool,
+    status, tool,
 };
 use crate::name;
 
@@ -76,7 +76,7 @@ pub(super) enum Command {
     /// Run a local cluster for development, and restart its nodes when they die.
     #[command(after_help = dev::AFTER)]
     Dev(dev::DevFlags),
-    /// Promote a replica to primary: it accepts writes from then on.
+    /// Promote a read replica to primary.
     #[command(after_help = node::EXIT_CODES)]
     Promote(node::NodeFlags),
     /// Show the replicas of a node, and how far behind they are.
@@ -85,7 +85,10 @@ pub(super) enum Command {
     /// Check whether a running server is healthy, such as for a container.
     #[command(after_help = health::EXIT_CODES)]
     Health(HealthFlags),
-    /// Check whether this machine suits a server: disk, free space, limits, memory, clock, ports.
+    /// Show the verdict, the totals and every node, on any topology.
+    #[command(after_help = status::EXIT_CODES)]
+    Status(status::StatusFlags),
+    /// Check this machine's disk, limits, memory, clock and ports.
     #[command(long_about = doctor::ABOUT, after_help = doctor::EXIT_CODES)]
     Doctor(DoctorFlags),
     /// List, verify or repair the log of a data directory.
@@ -94,10 +97,10 @@ pub(super) enum Command {
     Snapshot(tool::SnapshotFlags),
     /// Identify a file and check whether it is intact.
     Inspect(tool::InspectFlags),
-    /// Copy the keys of a Redis-compatible server or of a file into a running emberkeep.
+    /// Copy keys from a Redis-compatible server or a file.
     #[command(long_about = import::ABOUT, after_help = import::EXIT_CODES)]
     Import(ImportFlags),
-    /// Copy all keys of a running emberkeep into a dump file of Redis, or into lines of JSON.
+    /// Copy all keys into a Redis dump file, or into lines of JSON.
     #[command(long_about = export::ABOUT, after_help = export::EXIT_CODES)]
     Export(ExportFlags),
     /// Return to a running Redis with all data, during a pause of writes.
@@ -106,7 +109,7 @@ pub(super) enum Command {
     /// Kill a server on this disk repeatedly and check every acknowledged write.
     #[command(long_about = ABOUT, after_help = crash_test::EXIT_CODES)]
     CrashTest(CrashTestFlags),
-    /// Cut the power of simulated disks after every operation, and check what is recovered.
+    /// Simulate a power cut after every disk operation, and check the recovery.
     #[command(long_about = crash_explore::ABOUT)]
     CrashExplore(CrashExploreFlags),
     /// Measure the throughput and latency of a server over HTTP or RESP.

@@ -106,7 +106,7 @@ enum Cluster {
     },
     /// Raise the format version of all replica sets, or of a single node. There is no way back.
     Upgrade {
-        /// Version 2 takes collections, and locks out preview 2; version 3 also locks out preview 3, and version 4 release 0.2.0.
+        /// The new format version. Collections need 2, and release 0.2.0 reads up to 3.
         /// Version 4 raises the default of --compress-min-gain, so some values take more memory [default: 2]
         #[arg(long, value_name = "VERSION")]
         to: Option<u16>,

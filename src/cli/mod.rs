@@ -11,12 +11,14 @@ mod crash_explore;
 mod crash_test;
 mod dev;
 mod doctor;
+mod environment;
 mod exit;
 mod export;
 mod files;
 mod generated;
 mod go_back;
 mod health;
+mod help;
 mod import;
 mod key;
 mod key_rules;
@@ -30,6 +32,7 @@ mod secrets;
 mod serve;
 mod serve_flags;
 mod sources;
+mod status;
 mod tool;
 mod url;
 
@@ -39,7 +42,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches, Parser, error::ErrorKind};
 use emberkeep_storage::allocator;
 
 pub use self::aof::read_append_only;
@@ -74,19 +77,26 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(found) => found,
         Err(error) => return ended(&usage(error), &as_given),
     };
-    let args = match Args::try_parse_from(&argv) {
+    let matches = help::command().try_get_matches_from(&argv);
+    let args = match matches.and_then(|matches| Args::from_arg_matches(&matches)) {
         Ok(args) => args,
         Err(error) => {
             // Help and version are "errors" that go to stdout and exit with 0. A closed terminal does not change the
             // exit code.
             let code = error.exit_code() as u8;
             match error.use_stderr() {
+                true if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                    write!(io::stderr(), "{}", help::wrapped(&error.to_string())).ok()
+                }
                 true => write!(io::stderr(), "{}", secrets::usage_message(error, &argv)).ok(),
-                false => error.print().ok(),
+                false => write!(io::stdout(), "{}", help::wrapped(&error.to_string())).ok(),
             };
             return ExitCode::from(code);
         }
     };
+    if matches!(args.command, Some(Command::Config(_) | Command::Dev(_) | Command::Doctor(_))) {
+        environment::print_warnings();
+    }
     // `serve` starts its log later, by its own flags.
     let log = match args.command {
         None | Some(Command::Serve(_)) => Ok(()),
@@ -110,6 +120,7 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some(Command::Restore(flags)) => backup::restore(flags),
         Some(Command::Promote(flags)) => node::promote(flags),
         Some(Command::Replication(flags)) => node::replication(flags),
+        Some(Command::Status(flags)) => status::run(flags),
         Some(Command::Health(flags)) => health::run(flags),
         Some(Command::Doctor(flags)) => doctor::run(flags),
         Some(Command::Wal(flags)) => tool::wal(flags),
@@ -172,9 +183,10 @@ fn serve(
     given: &[sources::Given],
 ) -> Result<ExitCode, exit::Failed> {
     allocator::tune();
-    let config = flags.config().map_err(usage)?;
+    // A misspelt variable may be the cause of the error.
+    let config = flags.config().inspect_err(|_| environment::print_warnings()).map_err(usage)?;
     observe::init_log(&config.server.log).map_err(usage)?;
-    sources::repeated(given).for_each(|why| tracing::warn!("{why}"));
+    sources::repeated(given).chain(environment::warnings()).for_each(|why| tracing::warn!("{why}"));
     serve::run(config, RedisConf::default(), Box::new(move || settings_of(as_given.clone())))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -18,6 +18,7 @@ use crate::{
     node::{
         Node, Opening,
         error::{Code, Error, Result},
+        export::create_dirs,
         recovery::Proposal,
         replication::Names,
         role::{Decision, Formed, Membership},
@@ -75,7 +76,7 @@ pub(super) fn take_seat(
         }
         None => {
             warn_of_data_above(vfs, data_dir);
-            make_dir(vfs, data_dir).map_err(|e| {
+            create_dirs(vfs, data_dir).map_err(|e| {
                 Error::new(
                     Code::Io,
                     format!("cannot create the data directory dir={}: {e}", data_dir.display()),
@@ -238,21 +239,6 @@ fn warn_of_data_above(vfs: &dyn Vfs, data_dir: &Path) {
              directories of the nodes, and start one of them with --data-dir {0}",
             above.display()
         );
-    }
-}
-
-/// Creates a directory and those above it, each with a durable name.
-fn make_dir(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
-    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let created = match (vfs.create_dir(dir), parent) {
-        (Err(e), Some(parent)) if e.kind() == io::ErrorKind::NotFound => {
-            make_dir(vfs, parent).and_then(|()| vfs.create_dir(dir))
-        }
-        (created, _) => created,
-    };
-    match created {
-        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        created => created.and_then(|()| vfs.sync_dir(crate::tool::dir_of(dir))),
     }
 }
 

@@ -171,6 +171,16 @@ fn name_of(arg: &Arg) -> &str {
     arg.get_long().expect("all settings have a long flag")
 }
 
+/// Returns the name of a flag's environment variable, without the prefix.
+pub(super) fn variable_suffix(flag: &str) -> String {
+    flag.to_uppercase().replace('-', "_")
+}
+
+/// Returns the name that is most like a misspelt one.
+pub(super) fn nearest<'a>(names: impl Iterator<Item = &'a str>, given: &str) -> Option<&'a str> {
+    names.max_by(|a, b| strsim::jaro_winkler(a, given).total_cmp(&strsim::jaro_winkler(b, given)))
+}
+
 fn config_file(matches: &ArgMatches, environment: &dyn Fn(&str) -> Option<OsString>) -> Option<OsString> {
     let by_flag = matches.get_raw("config").and_then(|mut raw| raw.next().map(ToOwned::to_owned));
     by_flag.or_else(|| environment(name::ENV_CONFIG).filter(|path| !path.is_empty()))
@@ -179,7 +189,7 @@ fn config_file(matches: &ArgMatches, environment: &dyn Fn(&str) -> Option<OsStri
 fn in_environment(all: &[Arg], environment: &dyn Fn(&str) -> Option<OsString>) -> Result<Vec<Given>> {
     let mut found = Vec::new();
     for arg in all.iter().filter(|arg| name_of(arg) != "config") {
-        let own = format!("{}_{}", name::ENV, name_of(arg).to_uppercase().replace('-', "_"));
+        let own = format!("{}_{}", name::ENV, variable_suffix(name_of(arg)));
         let other =
             OTHER_NAMES.iter().filter(|(_, flag)| *flag == name_of(arg)).map(|(name, _)| (*name).to_owned());
         for variable in std::iter::once(own).chain(other) {
@@ -217,10 +227,7 @@ fn in_file(path: &Path, all: &[Arg]) -> Result<Vec<Given>> {
                 return Err(place(name_at).error(NO_SECTIONS));
             }
             let (name, flag) = (shortened(&secrets::name_only(&name)), shortened(&flag).to_lowercase());
-            let nearest = all
-                .iter()
-                .map(name_of)
-                .max_by(|a, b| strsim::jaro_winkler(a, &flag).total_cmp(&strsim::jaro_winkler(b, &flag)));
+            let nearest = nearest(all.iter().map(name_of), &flag);
             let hint = nearest.map_or_else(String::new, |nearest| format!(", did you mean {nearest}?"));
             return Err(place(name_at).error(&format!("there is no setting {name:?}{hint}")));
         };

@@ -13,6 +13,9 @@ pub(super) type Handler = fn(Request, Arc<App>) -> BoxFuture<'static, Response>;
 
 /// A row of the table.
 pub(super) struct Route {
+    pub group: Group,
+    /// The name of the method in generated clients. It is empty for the routes between nodes.
+    pub name: &'static str,
     pub method: Method,
     /// The path. The handler parses the part from the first brace on.
     pub path: &'static str,
@@ -27,6 +30,19 @@ pub(super) struct Route {
     /// A command that works on a new server after the commands of the earlier rows. May be empty.
     #[cfg_attr(not(test), expect(dead_code, reason = "for docs/http.md, which a test writes"))]
     pub example: &'static str,
+}
+
+/// A section of `docs/http.md`, and a module of generated clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Group {
+    Keys,
+    Simple,
+    Monitoring,
+    Administration,
+    Cluster,
+    /// The routes between nodes, which neither of them lists.
+    Peers,
 }
 
 /// The route that a request has matched, as the layers need it.

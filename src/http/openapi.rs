@@ -1,4 +1,6 @@
 //! The description of the API in OpenAPI 3.1. Its paths are the rows of the table; `openapi.json` has the parts that they name.
+//!
+//! Generators decode a reply by its first content type, so a reply with several lists `application/octet-stream` first.
 
 use serde_json::{Value, json};
 
@@ -8,6 +10,7 @@ use crate::{name, node::access::Right, service::call::Kind};
 pub(super) fn document(routes: &[Route]) -> Value {
     let mut document: Value = serde_json::from_str(include_str!("openapi.json")).expect("a test reads it");
     document["info"]["version"] = name::VERSION.into();
+    define_response(&mut document["components"], "Error");
     for route in routes.iter().filter(|route| route.policy.kind != Kind::Peer) {
         let path = route.path.replace("{*", "{");
         let mut operation = operation(route, &path);
@@ -16,14 +19,25 @@ pub(super) fn document(routes: &[Route]) -> Value {
             operation["description"] =
                 document["paths"][path.replace("64", "")][&method]["description"].clone();
         }
+        route.replies.iter().for_each(|(_, name)| define_response(&mut document["components"], name));
         document["paths"][path][method] = operation;
     }
     document
 }
 
+/// Defines a JSON response for the schema of this name, if there is one.
+fn define_response(components: &mut Value, name: &str) {
+    let Some(schema) = components["schemas"].get(name) else { return };
+    let content = json!({ "application/json": { "schema": part("schemas", name) } });
+    components["responses"][name] = json!({ "description": schema["description"], "content": content });
+}
+
+fn part(kind: &str, name: &str) -> Value {
+    json!({ "$ref": format!("#/components/{kind}/{name}") })
+}
+
 fn operation(route: &Route, path: &str) -> Value {
-    let part = |kind: &str, name: &str| json!({ "$ref": format!("#/components/{kind}/{name}") });
-    let Route { method, policy, .. } = route;
+    let policy = route.policy;
     let in_path = path.split_once('{').map(|(prefix, name)| {
         format!("path_{}{}", name.trim_end_matches('}'), if prefix.ends_with("64/") { "64" } else { "" })
     });
@@ -33,14 +47,11 @@ fn operation(route: &Route, path: &str) -> Value {
         _ => &[],
     };
     let names = in_path.as_deref().into_iter().chain(route.parameters.iter().chain(levels).copied());
-    let words = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let id = words.fold(method.as_str().to_ascii_lowercase(), |id, word| format!("{id}_{word}"));
-    let is_cache = matches!(policy.kind, Kind::Read | Kind::Write) && policy.needs < Right::Admin;
     let error = part("responses", if policy.errors == Dialect::Compat { "Error" } else { "Problem" });
     let mut operation = json!({
-        "operationId": id,
+        "operationId": route.name,
         "description": route.summary,
-        "tags": [if is_cache { "cache" } else { "administration" }],
+        "tags": [route.group],
         "parameters": names.map(|name| part("parameters", name)).collect::<Vec<_>>(),
         "responses": { "4XX": error, "5XX": error },
         "x-role": policy.needs.name(),

@@ -96,8 +96,8 @@ codes! {
     Locked "locked", "Data directory is in use";
     /// The data is from a newer release, or not ours.
     Unsupported "unsupported", "Data directory cannot be used";
-    /// This node is a replica, and only its primary takes writes.
-    ReadOnly "read-only-replica", "This node is a replica";
+    /// Only a primary takes this request. This node is not one, and cannot forward it, for example without a quorum.
+    ReadOnly "read-only-replica", "No primary is available";
     /// Another node answers this request, and the client has asked not to forward it.
     Misdirected "misdirected", "Another node answers this request";
     /// The key is moving to another replica set. Nothing was done.

@@ -35,7 +35,7 @@ pub fn list(node: &Address, as_json: bool) -> Result<String> {
     }
     let ApiKeys { keys } = read(node, reply)?;
     if keys.is_empty() {
-        return Ok("there are no keys\n".to_owned());
+        return Ok("there are no API keys\n".to_owned());
     }
     let mut out = format!("{:<24}  {:<8}  {:<5}  for\n", "name", "id", "role");
     for ApiKey { id, name, role, prefix, databases, .. } in keys {

@@ -143,10 +143,7 @@ pub(super) fn ask_retryable(
         let reply: Value = serde_json::from_slice(&body)
             .map_err(|_| failed(format!("{node} is not emberkeep: it answered with status {status}")))?;
         if status == 401 {
-            return Err(Error::invalid(format!(
-                "{node} requires a valid API key: set it in {}",
-                name::ENV_KEY
-            )));
+            return Err(Error::invalid(format!("{node} {}", needs_key())));
         }
         if status.is_success() {
             return Ok(reply);
@@ -158,4 +155,10 @@ pub(super) fn ask_retryable(
             [Code::OutcomeUnknown, Code::ReadOnly].into_iter().find(|code| problem.code == code.as_str());
         Err(Error::new(code.unwrap_or(Code::InvalidArgument), format!("{node}: {detail}")))
     })
+}
+
+/// Explains the status 401 to the user of a tool.
+pub(super) fn needs_key() -> String {
+    let first = "if it has none yet, start it with --admin-key-file, and use that key";
+    format!("requires a valid API key: set it in {}; {first}", name::ENV_KEY)
 }

@@ -1,6 +1,7 @@
 //! Access to the real binary over both protocols, and what clients without it get.
 
 mod channels;
+mod first_use;
 mod keys;
 mod scripts;
 mod settings;

@@ -48,7 +48,7 @@ with Site(Path(sys.argv[1])) as site:
     # Two operations are excluded: a watch never ends, and new settings would change what the other requests mean. A server outside a
     # replica set adds no node, so it contacts no generated address.
     schemathesis = f"""schemathesis run https://{address}/openapi.json --tls-verify cert.pem --header 'Authorization: Bearer {KEY}'
-        --no-color --exclude-operation-id get_v1_watch --exclude-operation-id patch_v1_config --phases coverage,fuzzing --seed 1
+        --no-color --exclude-operation-id watch_changes --exclude-operation-id change_config --phases coverage,fuzzing --seed 1
         --max-examples {os.environ.get("OPENAPI_EXAMPLES") or 10} --suppress-health-check all --warnings off --checks
         not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance"""
     subprocess.run(shlex.split(schemathesis), cwd=site.path, check=True)

@@ -24,17 +24,17 @@ const REFUSED: [(&str, &str, &str); 10] = [
     (
         "replicaof slaveof",
         "no one",
-        "to take over from a Redis, run `emberkeep import --follow`; for copies, form a replica set (docs/cluster.md)",
+        "to take over from a Redis, run `emberkeep import --follow`; for copies, form a replica set (docs/replication.md)",
     ),
     (
         "cluster-enabled sentinel",
         "no",
-        "replica sets and clusters are formed with --peers and --join (docs/cluster.md)",
+        "replica sets and clusters are formed with --peers and --join (docs/replication.md)",
     ),
     (
         "min-replicas-to-write min-slaves-to-write",
         "0",
-        "form a replica set, which acknowledges a write when a majority has it (docs/cluster.md)",
+        "form a replica set, which acknowledges a write when a majority has it (docs/replication.md)",
     ),
     ("loadmodule", "", "this server has no modules"),
     ("unixsocketgroup", "", "give the directory of the socket that group, with the setgid bit"),

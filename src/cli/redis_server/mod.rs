@@ -30,9 +30,10 @@ pub(super) const USAGE: &str = "\
 Usage: emberkeep redis-server [FILE] [--DIRECTIVE VALUE...]... [-]
        or the same through a link named redis-server or valkey-server
 
-Each directive of Redis is applied, logged as having no effect, or refused. The data is kept in the subdirectory emberkeep
-of `dir`. The first startup there loads the append-only file or the dump file of Redis, and does not change them. With -
-the standard input is read as a further configuration file.
+Each directive of Redis is applied, logged as having no effect, or refused. The data is kept in the
+subdirectory emberkeep of `dir`. The first startup there loads the append-only file or the dump file
+of Redis, and does not change them. With - the standard input is read as a further configuration
+file.
 
   --emberkeep-save-rdb yes  write the dump file at each save, for backup scripts
   --http-port PORT          also serve HTTP and gRPC
@@ -104,7 +105,10 @@ fn start(arguments: &[OsString], settings_of: SettingsOf) -> Result<(), Failed> 
     if !without_effect.is_empty() {
         tracing::warn!("these directives have no effect here: {}", Vec::from_iter(without_effect).join(" "));
     }
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    warnings
+        .into_iter()
+        .chain(super::environment::warnings())
+        .for_each(|warning| tracing::warn!("{warning}"));
     serve::run(
         config,
         redis_conf,

@@ -2,10 +2,13 @@
 
 use std::{fmt::Write as _, fs, time::Duration};
 
-use clap::{CommandFactory, Parser};
+use clap::Parser;
 
 use super::{
-    super::args::{Args, Command},
+    super::{
+        args::{Args, Command},
+        help,
+    },
     *,
 };
 use crate::{
@@ -169,8 +172,8 @@ fn a_wrong_value_is_refused_and_says_what_is_right() {
 
 #[test]
 fn short_help_fits_a_screen_and_long_help_has_headings() {
-    let (short, long) =
-        (Args::command().render_help().to_string(), Args::command().render_long_help().to_string());
+    let [short, long] = [help::command().render_help(), help::command().render_long_help()]
+        .map(|text| help::wrapped(&text.to_string()));
     assert!(short.lines().count() <= 50 && short.contains("--help"), "{short}");
     assert!(ROWS.iter().all(|row| long.contains(&format!("\n{}:\n", row.section.heading()))), "{long}");
 }
@@ -182,7 +185,8 @@ fn configuration_md_says_what_the_flags_say() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
     let text = fs::read_to_string(path).unwrap();
     let mut right = text.split_once(MARK).expect("the page has the mark").0.to_owned() + MARK;
-    let mut rows = Vec::from_iter(ROWS.iter());
+    // The introduction of the page explains `--config`, and how to give a list.
+    let mut rows = Vec::from_iter(ROWS.iter().filter(|row| row.name != "config"));
     rows.sort_by_key(|row| row.section);
     for rows in rows.chunk_by(|one, next| one.section == next.section) {
         let heading = rows[0].section.heading();
@@ -191,6 +195,9 @@ fn configuration_md_says_what_the_flags_say() {
             let (name, arg) = (row.name, &row.arg);
             let help = arg.get_help().unwrap().to_string();
             let (about, default) = help.rsplit_once(" [default: ").unwrap_or((&help, ""));
+            let sentences = about.split(". ").filter(|sentence| !sentence.starts_with("Repeat the flag"));
+            let about = Vec::from_iter(sentences).join(". ");
+            let more = if arg.get_value_delimiter().is_some() { ",…" } else { "" };
             let choices: Vec<_> =
                 arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
             let value = match arg.get_value_names() {
@@ -198,7 +205,8 @@ fn configuration_md_says_what_the_flags_say() {
                 Some([value]) if choices.is_empty() => format!(" {value}"),
                 _ => format!(" {}", choices.join("\\|")),
             };
-            writeln!(right, "| `--{name}{value}` | {} | {about} |", default.trim_end_matches(']')).unwrap();
+            writeln!(right, "| `--{name}{value}{more}` | {} | {about} |", default.trim_end_matches(']'))
+                .unwrap();
         }
     }
     if std::env::var_os("BLESS").is_some() {

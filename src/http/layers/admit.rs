@@ -21,7 +21,7 @@ use crate::{
 };
 
 const PEER_NEEDS_KEY: &str = "this server requires API keys, so replicas need the same --peer-key-file on both sides; for a backup an \
-                              admin's key in EMBERKEEP_KEY is enough";
+                              admin's key in EMBERKEEP_KEY is enough, such as the one in the server's --admin-key-file";
 
 pub(crate) fn admit<S: Next>(
     scope: &Arc<Scope<App>>,
@@ -83,7 +83,8 @@ fn check(
         Some(Verdict::Challenged(_)) => {
             let Some(admission) = caller.admit(node, map, Right::Admin).ok().filter(|it| it.pass.has_key())
             else {
-                let what = "this route needs the same --peer-key-file on both nodes, or an admin's key";
+                let what = "this route needs the same --peer-key-file on both nodes, or an admin's key, such as \
+                            the one in the server's --admin-key-file";
                 return Err(Error::new(Code::NoPeer, what));
             };
             return Ok(Some(admission));

@@ -366,9 +366,9 @@ impl Access {
         }
         let Some(secret) = secret else {
             let what = "this server requires an API key: send `Authorization: Bearer KEY` over HTTP, or AUTH on the Redis port";
-            return Err(Error::new(Code::Unauthenticated, what));
+            return Err(self.refusal(what));
         };
-        let refused = || Error::new(Code::Unauthenticated, "this key is wrong, or it was revoked");
+        let refused = || self.refusal("this key is wrong, or it was revoked");
         let table = self.keys();
         if secret.starts_with(keys::BEGIN.as_bytes()) {
             // These keys are too long to guess, so attempts are not limited. A limit would let an attacker lock out clients.
@@ -390,6 +390,13 @@ impl Access {
             tracing::warn!(%from, "a client has sent a wrong operator's key");
         }
         Err(refused())
+    }
+
+    /// Refuses a client for this reason. If no key exists that it could send, the error says how to get the first one.
+    fn refusal(&self, why: &'static str) -> Error {
+        let no_keys = "this server requires an API key, but has none: start it with --admin-key-file or \
+                       EMBERKEEP_ADMIN_KEY, and send that key; a Redis password works only on the Redis port";
+        Error::new(Code::Unauthenticated, if self.has_keys() || self.may_lack_keys() { why } else { no_keys })
     }
 
     fn operator_pass(&self, secret: &[u8], table: &Table) -> Option<Pass> {

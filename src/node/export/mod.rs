@@ -12,6 +12,7 @@
 //! An export is not a snapshot: concurrent writes may or may not be in it, and recovery never uses it.
 
 mod binary;
+mod directory;
 mod elements;
 pub(super) mod file;
 mod json;
@@ -34,6 +35,7 @@ use emberkeep_storage::{
     vfs::Vfs,
 };
 
+pub(crate) use self::directory::create_dirs;
 use self::{
     binary::Version,
     elements::PART_BYTES,
@@ -175,8 +177,7 @@ impl Exports {
 
     fn save_as(&self, engine: &Engine, name: &ExportName, version: Version) -> Result<Saved> {
         let (vfs, dir) = (&*self.vfs, self.dir());
-        make_dir(vfs, &self.data_dir)?;
-        make_dir(vfs, &dir)?;
+        create_dirs(vfs, &dir).map_err(|e| failed("create", &dir, e))?;
         // Only one export runs at a time, so no other one uses this name.
         let temporary = format!(".{}.tmp", name.name);
         let mut file =
@@ -334,18 +335,6 @@ fn with_header<'a>(collection: Collection<'a>, buffer: &'a mut Vec<u8>) -> impl 
         Some((name, value)) if name == element.name => Element::field(name, value),
         _ => element,
     })
-}
-
-/// Creates a directory durably, unless it exists.
-fn make_dir(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    match vfs.create_dir(dir) {
-        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Ok(()) => {
-            let parent = dir.parent().unwrap_or(dir);
-            vfs.sync_dir(parent).map_err(|e| failed("sync", parent, e))
-        }
-        Err(e) => Err(failed("create", dir, e)),
-    }
 }
 
 fn damaged(why: impl std::fmt::Display) -> Error {

@@ -547,7 +547,7 @@ impl Topology {
         let what = match (&self.log.set_view().trouble, self.placement()) {
             (Some(trouble), Some(placement)) => format!("in replica set {}: {}", placement.own, trouble.why),
             (Some(trouble), None) => trouble.why.clone(),
-            (None, _) => "this node is a replica, and its primary is not known".to_owned(),
+            (None, _) => "this node knows no primary at the moment".to_owned(),
         };
         Error::new(Code::ReadOnly, what)
     }

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
-        export::NewFile,
+        export::{NewFile, create_dirs},
         replication::show_id,
     },
     placement::{FIRST, Map},
@@ -62,7 +62,7 @@ impl Directory {
 
     /// Opens or creates the backup of one server or set.
     pub fn for_one(dir: &Path) -> Result<Directory> {
-        fs::create_dir_all(crate::tool::dir_of(dir)).map_err(|e| unwritable(dir, &e))?;
+        create_dirs(&OsVfs, crate::tool::dir_of(dir)).map_err(|e| unwritable(dir, &e))?;
         let directory = Directory::read(dir)?;
         if directory.catalog.of.is_some() {
             return Err(Error::new(
@@ -75,7 +75,7 @@ impl Directory {
 
     /// Opens or creates the backup of a cluster. `None`: it holds one set, which is not the first one, and can take only that.
     pub fn for_cluster(dir: &Path, cluster: &str) -> Result<Option<Directory>> {
-        fs::create_dir_all(dir).map_err(|e| unwritable(dir, &e))?;
+        create_dirs(&OsVfs, dir).map_err(|e| unwritable(dir, &e))?;
         let mut directory = Directory::read(dir)?;
         directory.first_is_root = holds_data(&OsVfs, dir).map_err(Error::from_engine)?;
         // The catalog is read again under the lock, which is that of the archive if there is one.

@@ -24,6 +24,7 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
+        export::create_dirs,
         role::{origin::Origin, restored},
     },
     placement::FIRST,
@@ -81,7 +82,7 @@ pub(crate) fn restore_from(
         _ => Ok(()),
     };
     remove()?;
-    fs::create_dir_all(&unfinished).map_err(failed)?;
+    create_dirs(&OsVfs, &unfinished).map_err(failed)?;
     let written = write(from, &unfinished, at, set, progress).map_err(|error| match error.code() {
         Code::StorageFull => {
             Error::new(Code::Io, format!("{} has no room for the backup: {}", to.display(), error.detail()))

@@ -82,7 +82,7 @@ fn over_http(target: &Target) -> Result<(String, Durability), String> {
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, &**value)).collect();
     let reply = connection.request("GET", "/v1/config", &headers, b"").map_err(silent)?;
     if reply.status == 401 {
-        return Err(format!("requires a key: set it in {}", name::ENV_KEY));
+        return Err(tool::node::needs_key());
     }
     let product = reply.header("server").unwrap_or("unknown").replace('/', " ");
     Ok((product, config_durability(&reply.body)))

@@ -30,7 +30,8 @@ impl Scratch {
     /// `Unsupported` if the parent is not empty and not ours, `Io` if the system refuses.
     pub(super) fn create(parent: &Path, seed: u64) -> Result<Scratch> {
         if !parent.exists() {
-            fs::create_dir(parent).map_err(|e| failed("cannot create the scratch directory", parent, &e))?;
+            fs::create_dir_all(parent)
+                .map_err(|e| failed("cannot create the scratch directory", parent, &e))?;
         }
         claim(parent)?;
         for attempt in 1.. {

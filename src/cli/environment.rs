@@ -1,0 +1,110 @@
+//! Warns of `EMBERKEEP_*` variables that have no effect, such as a misspelt setting.
+//!
+//! They are not errors, because the environment may be shared with another release. A warning never has the value, which may be a
+//! password.
+
+use std::{
+    env,
+    io::{self, Write},
+};
+
+use super::{secrets, sources};
+use crate::{name, settings::ROWS};
+
+/// The variables that the server or a tool reads besides the settings, without the prefix.
+const OTHERS: [&str; 8] =
+    ["ADMIN_KEY", "CLIENT_CERT", "CLIENT_KEY", "KEY", "LOG", "PEER_KEY", "SECOND_PEER_KEY", "URL"];
+/// The beginnings of the variables that only this program and its tests set. They are never suggested.
+const INTERNAL: [&str; 3] = ["DEV_PARENT", "RECOVERY_MANDATE", "TEST_"];
+
+/// Returns a warning for each unknown variable of this process.
+pub(super) fn warnings() -> impl Iterator<Item = String> {
+    env::vars_os()
+        .filter_map(|(variable, value)| warning(&variable.to_string_lossy(), &value.to_string_lossy()))
+}
+
+/// Prints the warnings where no server log exists.
+pub(super) fn print_warnings() {
+    for warning in warnings() {
+        writeln!(io::stderr(), "{}: warning: {warning}", name::PRODUCT).ok();
+    }
+}
+
+fn warning(variable: &str, value: &str) -> Option<String> {
+    let given = variable.strip_prefix(name::ENV)?.strip_prefix('_')?;
+    let known = ROWS.iter().map(|row| sources::variable_suffix(row.name)).chain(OTHERS.map(str::to_owned));
+    let known = Vec::from_iter(known);
+    if known.iter().any(|known| known == given)
+        || INTERNAL.iter().any(|internal| given.starts_with(internal))
+        || is_service_link(given, value)
+    {
+        return None;
+    }
+    let nearest = sources::nearest(known.iter().map(String::as_str), &given.to_uppercase())?;
+    Some(format!(
+        "the unknown variable {} is ignored, did you mean {}_{nearest}?",
+        secrets::name_only(variable),
+        name::ENV
+    ))
+}
+
+/// Whether Kubernetes sets this variable for a service whose name begins with `emberkeep`.
+fn is_service_link(variable: &str, value: &str) -> bool {
+    let words = Vec::from_iter(variable.split('_'));
+    match words[..] {
+        [.., "SERVICE", "HOST"]
+        | [.., "PORT", _, "TCP" | "UDP" | "SCTP"]
+        | [.., "PORT", _, "TCP" | "UDP" | "SCTP", "PROTO" | "PORT" | "ADDR"] => true,
+        [.., "PORT"] if value.contains("://") => true,
+        _ => words.windows(2).any(|pair| pair == ["SERVICE", "PORT"]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_has_the_nearest_name_and_no_value() {
+        for (given, nearest) in [
+            ("MAXMEMORY", "MAX_MEMORY"),
+            ("max-memory", "MAX_MEMORY"),
+            ("EVICTION_POLICY", "EVICTION"),
+            ("ADMINKEY", "ADMIN_KEY"),
+            ("RSP_PORT", "RESP_PORT"),
+            ("REQUIREPASS: s3cret", "REQUIREPASS"),
+        ] {
+            let text = warning(&format!("EMBERKEEP_{given}"), "s3cret").unwrap();
+            assert!(text.ends_with(&format!("EMBERKEEP_{nearest}?")) && !text.contains("s3cret"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_variables_of_kubernetes_give_no_warning() {
+        for service in ["EMBERKEEP", "EMBERKEEP_PRIMARY", "EMBERKEEP_SET_1"] {
+            for (suffix, value) in [
+                ("SERVICE_HOST", "10.0.0.1"),
+                ("SERVICE_PORT", "8080"),
+                ("SERVICE_PORT_REDIS_PRIMARY", "7379"),
+                ("PORT", "tcp://10.0.0.1:8080"),
+                ("PORT_8080_TCP", "tcp://10.0.0.1:8080"),
+                ("PORT_8080_TCP_PROTO", "tcp"),
+                ("PORT_8080_TCP_PORT", "8080"),
+                ("PORT_8080_TCP_ADDR", "10.0.0.1"),
+            ] {
+                assert_eq!(warning(&format!("{service}_{suffix}"), value), None);
+            }
+        }
+    }
+
+    #[test]
+    fn the_variables_that_the_help_names_give_no_warning() {
+        fn check(command: &mut clap::Command) {
+            let help = command.render_long_help().to_string();
+            let mut words = help.split(|c: char| !c.is_ascii_uppercase() && c != '_');
+            assert_eq!(words.find_map(|word| warning(word, "1")), None);
+            command.get_subcommands_mut().for_each(check);
+        }
+        check(&mut super::super::help::command());
+    }
+}
