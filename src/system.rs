@@ -6,7 +6,12 @@
 pub(crate) mod arguments;
 pub mod host;
 
-use std::path::{Path, PathBuf};
+use std::{
+    ffi::OsStr,
+    io,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
 
 /// Where the controllers are mounted, by convention of every distribution.
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -63,6 +68,14 @@ pub fn allowed_memory() -> Option<Allowed> {
 /// The resident memory of this process; `None` if the system does not report it.
 pub fn resident() -> Option<Resident> {
     resident_of(&read(Path::new("/proc/self/status"))?)
+}
+
+/// The path that starts this program again, also after an upgrade has replaced its file.
+pub(crate) fn program() -> io::Result<PathBuf> {
+    let path = std::env::current_exe()?;
+    // Linux appends this mark to the path of a replaced file.
+    let unmarked = path.as_os_str().as_bytes().strip_suffix(b" (deleted)").filter(|_| !path.exists());
+    Ok(unmarked.map_or(path.as_os_str(), OsStr::from_bytes).into())
 }
 
 /// The threads of this process; `None` if the system does not report them.
@@ -170,15 +183,18 @@ fn limit_files(groups: &str) -> Vec<PathBuf> {
         // "0::/path" in version 2, "4:memory:/path" in version 1.
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let (mount, file) = match controllers {
-            "" => (PathBuf::from(CGROUPS), "memory.max"),
+        let (mount, names): (_, &[&str]) = match controllers {
+            // Linux throttles a process above `memory.high`.
+            "" => (PathBuf::from(CGROUPS), &["memory.max", "memory.high"]),
             list if list.split(',').any(|name| name == "memory") => {
-                (Path::new(CGROUPS).join("memory"), "memory.limit_in_bytes")
+                (Path::new(CGROUPS).join("memory"), &["memory.limit_in_bytes"])
             }
             _ => continue,
         };
         let own = Path::new(group.trim_start_matches('/'));
-        files.extend(own.ancestors().map(|above| mount.join(above).join(file)));
+        for name in names {
+            files.extend(own.ancestors().map(|above| mount.join(above).join(name)));
+        }
     }
     files
 }
@@ -240,6 +256,7 @@ mod tests {
         let of = |path, text| (path, text);
         let service = "/sys/fs/cgroup/system.slice/cache.service/memory.max";
         let slice = "/sys/fs/cgroup/system.slice/memory.max";
+        let high = "/sys/fs/cgroup/system.slice/cache.service/memory.high";
         let machine = Some((16 * GIB, Limiter::Machine));
         let cgroup = |bytes| Some((bytes, Limiter::Cgroup));
         let table = [
@@ -247,6 +264,8 @@ mod tests {
             (vec![own, MEMINFO, of(service, "max\n"), of(slice, "2147483648\n")], cgroup(2 * GIB)),
             (vec![own, MEMINFO, of(service, "1073741824\n"), of(slice, "2147483648\n")], cgroup(GIB)),
             (vec![own, MEMINFO, of(service, "max\n"), of(slice, "max\n")], machine),
+            (vec![own, MEMINFO, of(service, "4294967296\n"), of(high, "1073741824\n")], cgroup(GIB)),
+            (vec![own, MEMINFO, of(service, "1073741824\n"), of(high, "max\n")], cgroup(GIB)),
             // More than there is.
             (vec![own, MEMINFO, of(service, "99999999999999\n")], machine),
             // In a container the group's own files are at the root of what it sees.

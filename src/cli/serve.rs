@@ -52,6 +52,7 @@ use crate::{
         Node, Opening,
         access::NEEDS_PEER_KEY,
         error::{Code, Error, Result},
+        export::create_dirs,
         replication::Names,
         traffic::History,
         users::DEFAULT_USER,
@@ -290,13 +291,15 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime
         .block_on(async { tokio::time::timeout(ACCESS_STATE_DEADLINE, node.save_access_state()).await.ok() });
     // The server did start, so an error of the last sync is a stopped log, not a refusal.
-    let closed = runtime.block_on(close(&node)).map_err(|error| match error.code() {
+    let closed = runtime.block_on(close(&node, restarts)).map_err(|error| match error.code() {
         Code::CorruptRecord => Failed::from(error),
         _ => Failed::halted(error, fsync),
     });
     jobs.into_iter().for_each(|jobs| jobs.wait(JOBS_DEADLINE));
     if restarts {
-        tracing::error!("this member cannot restart itself, so start it again: {}", restart(&node));
+        // A supervisor would not restart the server after exit code 0, nor after the code for damaged data.
+        let why = format!("this member cannot restart itself, so start it again: {}", restart(&node));
+        return Err(Error::new(Code::Io, why).into());
     }
     closed?;
     saved?;
@@ -310,7 +313,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
 /// Runs this program again in the same process, which a supervisor keeps watching. Returns only if that fails.
 fn restart(node: &Node) -> io::Error {
     let mut arguments = std::env::args_os();
-    match std::env::current_exe() {
+    match crate::system::program() {
         Ok(program) => recovery::pass_mandate(node, &mut Command::new(program))
             .arg0(arguments.next().unwrap_or_default())
             .args(arguments)
@@ -475,14 +478,16 @@ async fn serve(
 }
 
 /// Syncs and closes the log, without a time limit: a write may have been acknowledged before it was synced.
-async fn close(node: &Node) -> Result<()> {
+async fn close(node: &Node, restarts: bool) -> Result<()> {
+    // After a report of a stop, systemd would kill the next run in this process.
+    let report = if restarts { notify::loading } else { notify::stopping };
     let mut closed = std::pin::pin!(node.close());
     loop {
         tokio::select! {
             closed = &mut closed => return closed,
             () = tokio::time::sleep(CLOSING_EVERY) => {
                 tracing::warn!("stopping: waiting for the disk to sync the end of the log");
-                notify::stopping("waiting for the disk to sync the end of the log");
+                report("waiting for the disk to sync the end of the log");
             }
         }
     }
@@ -507,6 +512,12 @@ fn open(
 ) -> Result<(Node, Option<Start>)> {
     let settings = &config.server;
     let components = Components::os().map_err(Error::from_engine)?;
+    // The engine creates the directory itself. Like Redis, `redis-server` refuses a `dir` that does not exist.
+    let (dir, parent) = (&settings.engine.data_dir, crate::tool::dir_of(&settings.engine.data_dir));
+    if settings.engine.fsync != Fsync::Off && config.redis_server.is_none() && !parent.exists() {
+        let failed = |e| format!("cannot create the data directory dir={}: {e}", dir.display());
+        create_dirs(&*components.vfs, parent).map_err(|e| Error::new(Code::Io, failed(e)))?;
+    }
     let (opening, seat) = match opening {
         Some(opening) => (opening, None),
         None => match replica_set::take_seat(settings, &components, key.as_ref(), names, loading)? {

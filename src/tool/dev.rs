@@ -15,6 +15,7 @@ use std::{
 };
 
 use emberkeep_client::{Client, empty};
+use emberkeep_storage::vfs::os::OsVfs;
 use futures_util::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
@@ -25,7 +26,10 @@ use tokio::{
 
 use super::crash_test::server::{Server, peer_flags};
 use crate::{
-    node::error::{Code, Error, Result},
+    node::{
+        error::{Code, Error, Result},
+        export::create_dirs,
+    },
     replies::cluster::Status,
 };
 
@@ -90,7 +94,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ];
         let temporary = tempfile::Builder::new().prefix("emberkeep-dev-").tempdir()?;
         let dir = options.data_dir.as_deref().unwrap_or(temporary.path());
-        fs::create_dir_all(dir)?;
+        create_dirs(&OsVfs, dir)?;
         let mut platform = Platform { options, dir, nodes: Vec::new() };
         tokio::select! {
             failed = platform.supervise() => failed?,
@@ -236,7 +240,7 @@ impl Platform<'_> {
     fn start(&self, node: usize) -> io::Result<LocalNode> {
         let (options, name) = (self.options, name(node));
         let ([http, resp], url) = (options.ports(node).map(|port| port.to_string()), options.url(node));
-        let mut command = Command::new(env::current_exe()?);
+        let mut command = Command::new(crate::system::program()?);
         command.args([
             "--bind",
             "127.0.0.1",

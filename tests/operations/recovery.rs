@@ -120,6 +120,34 @@ fn a_founder_that_fails_before_its_first_write_does_not_replace_a_site_that_has_
     set.expect(&book);
 }
 
+#[test]
+fn a_survivor_restarts_from_a_replaced_binary_and_reports_a_failure_without_one() {
+    for is_replaced in [true, false] {
+        let mut set = start(&Site::new(), 1, THREE_SITES, &[]);
+        let book = fill(&set);
+        let (binary, installed) = (crate::support::process::binary(), set[2].site.path("installed"));
+        // A copy by this process could be open in a forked child, and would then be too busy to run.
+        let script = r#"ln "$0" "$1" || cp "$0" "$1""#;
+        let install =
+            || Command::new("sh").args(["-c", script]).arg(binary).arg(&installed).status().unwrap();
+        assert!(install().success());
+        set[2].kill();
+        set[2].launcher = ["sh", "-c", r#"exec ./installed "$@""#].map(String::from).into();
+        set[2].serve();
+        set.expect(&book);
+        lose(&mut set, &[0, 1], 2);
+        fs::remove_file(&installed).unwrap();
+        if is_replaced {
+            assert!(install().success());
+            wait_for("the recovery", || set[2].run(RECOVER).ok());
+            set[2].wait_status("writes", |status| status["writable"] == true);
+        } else {
+            order_recovery(&set[2]);
+            set[2].end().is(5, &["cannot restart itself"]);
+        }
+    }
+}
+
 fn lost_with_a_survivor_that_cannot_restart() -> (Cluster, Book) {
     let mut set = start(&Site::new(), 1, &TWO_SITES[..5], &[]);
     // The other survivor has the shorter log, so node 3 is the founder.
