@@ -1,4 +1,4 @@
-# Lets KEDA run as many pods of replica-set.yaml as the cluster asks for. docs/autoscaling.md has the steps.
+# Lets KEDA run as many pods of replica-set.yaml as the cluster asks for. docs/scaling.md has the steps.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -11,6 +11,12 @@ spec:
   # Three times the range of --autoscale 1..4. A lower maximum would stop pods that own slots.
   minReplicaCount: 3
   maxReplicaCount: 12
+  advanced:
+    horizontalPodAutoscalerConfig:
+      behavior:
+        # guards.yaml allows one new set at a time, so that each is spread over the zones.
+        scaleUp:
+          policies: [{ type: Pods, value: 3, periodSeconds: 300 }]
   # There is no `fallback`: without the metric, the number of pods must stay as it is.
   triggers:
     - type: prometheus

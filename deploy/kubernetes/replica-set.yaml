@@ -5,7 +5,7 @@
 #
 #   kubectl create secret generic emberkeep-set \
 #     --from-literal=admin-key="$(openssl rand -hex 32)" --from-literal=peer-key="$(openssl rand -hex 32)"
-#   kubectl apply -f replica-set.yaml
+#   kubectl apply -f guards.yaml -f replica-set.yaml
 #
 # deploy/README.md covers Redis clients, updates, lost volumes and TLS.
 
@@ -64,6 +64,7 @@ spec:
   # The nodes of a new set wait for each other, so the first one would never become ready alone.
   podManagementPolicy: Parallel
   # Clients may cache the old address of a restarted node for 30 seconds. An update must not stop the next node until then.
+  # Before Kubernetes 1.34, an update of parallel pods ignores this.
   minReadySeconds: 45
   selector:
     matchLabels: *labels
@@ -149,7 +150,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           lifecycle:
-            # The service stops sending clients here before the server gets SIGTERM. Needs Kubernetes 1.30.
+            # The service stops sending clients here before the server gets SIGTERM.
             preStop:
               sleep: { seconds: 5 }
           # Not /readyz: a restart does not help a node that waits for the others, or copies their data.
