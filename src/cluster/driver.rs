@@ -71,8 +71,9 @@ pub fn start(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (hints, said) = Hints::new();
     runtime.spawn(survey(node.clone(), Arc::new(Links::new(key.clone()))).boxed());
-    let links = Arc::new(Links::new(key));
+    let links = Arc::new(Links::new(key.clone()));
     let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
+    cluster.overview_transport = Arc::new(Links::new(key));
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
     node.access().forward_users_by(Arc::<Cluster>::downgrade(&cluster));

@@ -23,9 +23,10 @@ use tokio::{
 use super::{
     hints::{Hint, Hints},
     message::{
-        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, RECOVER, Reply, Request, STATE, UNSUPPORTED, decode,
-        encode,
+        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, OF_NODE, RECOVER, Reply, Request, STATE, UNSUPPORTED,
+        decode, encode,
     },
+    node_report::NodeReport,
     outgoing::Export,
     rivals,
     setbacks::Setbacks,
@@ -57,6 +58,8 @@ pub struct Cluster {
     pub(super) node: Arc<Node>,
     pub(super) members: Option<Arc<Members>>,
     pub(super) transport: Arc<dyn Transport>,
+    /// The overview closes a connection after a short wait, which must not fail other requests.
+    pub(super) overview_transport: Arc<dyn Transport>,
     /// The runtime of `driver`.
     pub(super) runtime: Handle,
     /// Wakes the driver.
@@ -102,6 +105,7 @@ impl Cluster {
         Cluster {
             node,
             members,
+            overview_transport: transport.clone(),
             transport,
             runtime,
             news,
@@ -574,6 +578,7 @@ impl Respond for Visitor {
                 RECOVER => {
                     self.cluster.take_recovery_step(decode(&request)?).await.map(|survivor| encode(&survivor))
                 }
+                STATE if request == OF_NODE => Ok(encode(&NodeReport::of(&self.cluster.node))),
                 STATE => Ok(encode(&self.cluster.node.monitor().set_state())),
                 // A newer release may have more requests.
                 _ => return Err(format!("{UNSUPPORTED}, kind={kind}")),

@@ -26,6 +26,8 @@ pub(super) const NEXT_PIECE: u8 = 2;
 pub(super) const GOSSIP: u8 = 3;
 /// Asks any node for its `SetState`, in JSON. Releases up to 23ada547 refuse it.
 pub(super) const STATE: u8 = 4;
+/// The body of a [`STATE`] that asks for a `NodeReport` instead. Release 0.2.0 ignores it.
+pub(super) const OF_NODE: &[u8] = b"node";
 /// Asks any member to take a `RecoveryStep`, and is answered with a `Survivor`, both in JSON.
 pub(super) const RECOVER: u8 = 5;
 

@@ -15,6 +15,7 @@
 //! | `slot_export`, `outgoing`, `pace` | sends them, and slows their writers if it must |
 //! | `hints`, `gossip` | which nodes answer, and their load |
 //! | `survey` | whether the other sets work |
+//! | `overview`, `node_report` | all nodes with their roles and figures, for the dashboard and `status` |
 //! | `users`, `key_rules` | forward changes of what the first set stores for all |
 //! | `spares` | replaces a dead node with one that waits |
 //! | `zone_switch`, `recovery` | the operator's commands for zones, and for the loss of one |
@@ -30,7 +31,9 @@ mod handlers;
 mod hints;
 mod key_rules;
 mod message;
+mod node_report;
 mod outgoing;
+pub(crate) mod overview;
 mod pace;
 mod rebalance;
 pub(crate) mod recovery;

@@ -43,6 +43,7 @@ files! {
     "verdict.js" SCRIPT;
     "safety.js" SCRIPT;
     "nodes.js" SCRIPT;
+    "totals.js" SCRIPT;
     "charts.js" SCRIPT;
     "load.js" SCRIPT;
     "sizing.js" SCRIPT;

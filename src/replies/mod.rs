@@ -8,3 +8,4 @@
 pub(crate) mod cluster;
 pub(crate) mod marks;
 pub(crate) mod node;
+pub(crate) mod overview;

@@ -17,6 +17,7 @@ pub mod node;
 pub mod offline;
 mod output;
 pub(crate) mod progress;
+pub(crate) mod status;
 pub mod svg;
 mod waiting;
 pub(crate) mod zone_commands;

@@ -20,6 +20,7 @@ mod modes;
 mod nemesis;
 mod network;
 mod never_evict;
+mod overview;
 mod primary_port;
 mod reads;
 mod redis_cluster;

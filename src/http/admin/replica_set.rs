@@ -24,7 +24,7 @@ use crate::{
         role_name,
     },
     placement::Placement,
-    replies::{cluster::Status as ClusterStatus, node::AnyVerdict},
+    replies::{cluster::Status as ClusterStatus, node::AnyVerdict, overview::Overview},
 };
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
@@ -56,6 +56,14 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         spares: spares.iter().map(Address::to_string).collect(),
     };
     Ok(json_reply(json!(status)))
+}
+
+pub(crate) async fn overview(State(app): Shared, request: Request) -> Result<Response> {
+    Query::parse(request.uri().query(), &[])?;
+    let asked = asked_at(&request).unwrap_or_else(|| Address::new("localhost", 80));
+    let own = Address::named(&app.node.names().http, asked.host()).unwrap_or(asked);
+    let overview = crate::cluster::overview::overview(&app.node, app.cluster.as_deref(), own).await;
+    Ok(json_reply(json!(Overview { autoscale: cluster::describe_size(app.node.topology()), ..overview })))
 }
 
 /// Whether the request is from the Rust client. Up to release 0.2.0 that lacks the header for it, but unlike other programs it sends

@@ -66,7 +66,9 @@ const made = CHARTS.map(chart => {
   const lines = chart.lines.map((_, number) => svg('path', { class: `line line${number}` }));
   const area = svg('path', { class: 'area' });
   const cursor = svg('path', { class: 'cursor' });
-  const plot = svg('svg', { viewBox: `0 0 100 ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img' }, area, ...lines, cursor);
+  const limitLine = svg('path', { class: 'limit' });
+  const ticks = [0, 1, 2].map(() => make('span'));
+  const plot = svg('svg', { viewBox: `0 0 100 ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img' }, area, limitLine, ...lines, cursor);
   const top = make('span', { className: 'top-of-scale' });
   const readings = chart.lines.map(({ label }, number) => ({
     value: make('b'),
@@ -76,10 +78,11 @@ const made = CHARTS.map(chart => {
   const figure = make(
     'figure', {},
     make('h3', { text: chart.title }), make('p', { className: 'readings' }, ...legend, top), make('div', { className: 'plot' }, plot),
+    make('p', { className: 'axis' }, ...ticks),
   );
   plot.addEventListener('pointermove', event => point(event.offsetX / plot.clientWidth));
   plot.addEventListener('pointerleave', () => point(null));
-  return { ...chart, figure, plot, area, paths: lines, cursor, scale: top, readings };
+  return { ...chart, figure, plot, area, paths: lines, cursor, limitLine, ticks, scale: top, readings };
 });
 at('charts').append(...made.map(({ figure }) => figure));
 
@@ -91,9 +94,11 @@ head.append(make('th', { scope: 'col', text: 'Minute until' }), ...columns);
 at('numbers').addEventListener('toggle', drawTable);
 
 /** `limit`: the memory that entries may take, in bytes, or null. */
-export function showHistory(latest, limit) {
+export function showHistory(latest, limit, hasTier) {
+  memory.limit = limit;
+  say(memory.figure.firstChild, hasTier ? 'Memory and SSD' : 'Memory');
   history = latest;
-  say(memory.readings[0].label, limit === null ? '' : `of ${bytes(limit)}`);
+  say(memory.readings[0].label, limit === null ? '' : `${percent((latest.series.memory_bytes.at(-1) ?? 0) / limit)} full`);
   draw();
   drawTable();
 }
@@ -120,20 +125,22 @@ function draw() {
   for (const chart of made) {
     const values = chart.lines.map(({ read }) => begins.map(begin => read(new Part(series, begin, begin + step))));
     drawChart(chart, values, begins.map(begin => x(Math.min(begin + step, known))), Math.ceil(NOW_S / step));
+    chart.ticks.forEach((tick, number) => say(tick, end ? clock(end - covers * 1000 * (1 - number / 2)) : ''));
     chart.cursor.setAttribute('d', chosen == null ? '' : `M${x(Math.min(chosen + step, known))} 0V${HEIGHT}`);
     chart.readings.forEach(({ value }, number) => say(value, chart.show(chart.lines[number].read(now))));
   }
 }
 
-function drawChart({ title, show, top, isBytes, lines, plot, area, paths, scale }, values, xs, gapMax) {
+function drawChart({ title, show, top, limit, limitLine, isBytes, lines, plot, area, paths, scale }, values, xs, gapMax) {
   const all = values.flat().filter(value => value != null);
-  const most = top ?? roundUp(Math.max(...all, 0), isBytes);
+  const most = limit ? Math.max(limit, ...all) : top ?? roundUp(Math.max(...all, 0), isBytes);
   const y = value => HEIGHT - (value / most) * (HEIGHT - 2) - 1;
   values.forEach((line, number) => paths[number].setAttribute('d', curve(line, xs, y, gapMax)));
   const [first] = values;
   area.setAttribute('d', lines.length === 1 && first.every(value => value != null) && first.length
     ? `${curve(first, xs, y, gapMax)}V${HEIGHT}H${xs[0]}Z` : '');
-  say(scale, all.length ? show(most) : 'nothing yet');
+  limitLine.setAttribute('d', limit ? `M0 ${y(limit)}H100` : '');
+  say(scale, limit ? `limit ${show(limit)}` : all.length ? show(most) : 'nothing yet');
   const said = lines.map(({ label }, number) => {
     const known = values[number].filter(value => value != null);
     const ends = known.length ? `between ${show(Math.min(...known))} and ${show(Math.max(...known))}` : 'nothing yet';

@@ -25,7 +25,7 @@ let entry = null;
  */
 export function showItems({ items, databases }, isPart, prefix) {
   const limit = prefix ? `; your API key covers those that begin with ${prefix}` : '';
-  say(at('keys-note'), `${count(items)}${isPart ? ' in this replica set' : ''}${limit}`);
+  say(at('keys-note'), `${count(items)}${isPart ? ' in the replica set of this node; a search covers all sets' : ''}${limit}`);
   const choice = at('database');
   const isOther = [...choice.options].map(option => option.value).join() !== databases.map(({ db }) => db).join();
   if (isOther) choice.replaceChildren(...databases.map(({ db }) => make('option', { value: db })));
@@ -35,8 +35,32 @@ export function showItems({ items, databases }, isPart, prefix) {
     if (!databases[choice.selectedIndex].items) choice.value = databases.find(({ items }) => items)?.db ?? choice.value;
     beginSearch();
   }
+  if (itemsBefore === null) followLink();
   itemsBefore = items;
 }
+
+/** The key is in the fragment, which browsers send to no server. */
+const linkTo = key => `#${queryOf({ db: key.db, key: key.key, key64: key.key64 })}`;
+
+/** Opens the key that the address of the page names. */
+function followLink() {
+  const { db = '0', key, key64: encoded } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  if (!key && !encoded) return;
+  if (!key && !/^([\w-]{4})*([\w-]{2,3})?$/.test(encoded)) return openBrokenLink();
+  if (at('database').value !== db && [...at('database').options].some(({ value }) => value === db)) {
+    at('database').value = db;
+    beginSearch();
+  }
+  openKey(key ? { key, db } : { key64: encoded, db });
+}
+
+function openBrokenLink() {
+  entry = null;
+  showTitle('This link is broken');
+  showGone('Its key64 is not base64url.');
+}
+
+addEventListener('hashchange', () => itemsBefore !== null && followLink());
 
 function beginSearch() {
   // A search that is wider than the API key would be refused.
@@ -54,6 +78,7 @@ at('find').addEventListener('change', ({ target }) => target.matches('select') &
 // An open key would pass for the one of the same name in the new database.
 at('database').addEventListener('change', () => {
   entry = null;
+  history.replaceState(null, '', '#keys');
   at('entry').hidden = true;
   at('no-entry').hidden = false;
 });
@@ -72,7 +97,7 @@ async function find(search) {
   const found = await search.next();
   // Another search has begun in the meantime.
   if (listed.search !== search) return;
-  listed = { search, ...found };
+  listed = { search, isFirst, ...found };
   showList();
   at('more').disabled = false;
   at('first').hidden = isFirst;
@@ -89,7 +114,7 @@ at('why').addEventListener('click', async () => {
 });
 
 function showList() {
-  const { keys, error, search: { hasMore, wanted } } = listed;
+  const { keys, error, isFirst, search: { hasMore, wanted } } = listed;
   fill(at('found').tBodies[0], keys.map((key, number) => [
     {
       tag: 'button', type: 'button', className: 'key',
@@ -99,6 +124,8 @@ function showList() {
     expires(key.expires_at),
   ]));
   at('found').hidden = !keys.length;
+  const isPartial = keys.length && !wanted.largest && (hasMore || !isFirst);
+  sayOrHide(at('found-part'), isPartial && 'This list is partial. Each page is sorted by itself, so a missing key may be on another page.');
   at('more').hidden = !hasMore || error?.status === 403;
   say(at('more'), wanted.largest || !keys.length ? 'Search further' : 'Next page');
   const isEmpty = !keys.length && !hasMore && !wanted.text && !itemsBefore;
@@ -121,12 +148,8 @@ export async function openKey({ key, key64: encoded, db }, cursor = null) {
   entry = { key, key64: encoded, db };
   const opened = entry;
   showList();
-  say(at('entry-title'), fullName(entry));
-  at('entry').hidden = false;
-  at('no-entry').hidden = true;
-  // The value of the previous key must not appear below the new name.
-  at('entry-body').hidden = at('entry-said').hidden = true;
-  at('entry-title').focus();
+  history.replaceState(null, '', (at('entry-link').href = linkTo(entry)));
+  showTitle(fullName(entry));
   try {
     const { state, explanation } = await explain(entry);
     if (opened !== entry) return;
@@ -143,6 +166,15 @@ export async function openKey({ key, key64: encoded, db }, cursor = null) {
   } catch (error) {
     if (opened === entry) showGone(error instanceof DOMException ? `The value did not arrive within ${span(LONG_MS)}.` : error.message);
   }
+}
+
+function showTitle(title) {
+  say(at('entry-title'), title);
+  at('entry').hidden = false;
+  at('no-entry').hidden = true;
+  // The value of the previous key must not appear below the new name.
+  at('entry-body').hidden = at('entry-said').hidden = true;
+  at('entry-title').focus();
 }
 
 at('entry-more').addEventListener('click', () => openKey(entry, entry.cursor));

@@ -4,10 +4,11 @@ import { Refused, Silent, hasSecret, read, setSecret } from './api.js';
 import { showHistory } from './charts.js';
 import { showItems } from './keys.js';
 import { showHot, showSlow, showTier } from './load.js';
-import { byName, showNodes, showScope } from './nodes.js';
+import { showNodes, showScope } from './nodes.js';
 import { at, keepingPlace, say } from './page.js';
 import { hideFacts, showFacts, showVerdict } from './safety.js';
 import { showSizing } from './sizing.js';
+import { showOperations, showTotals } from './totals.js';
 import { clock, span } from './units.js';
 import { judge } from './verdict.js';
 
@@ -54,38 +55,32 @@ async function poll() {
   });
   // Before the others: a wrong key should count as one guess, not as five.
   const stats = await read('v1/stats');
-  const [durability, history, hot, slow] = await Promise.all([
-    read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
+  const [overview, durability, history, hot, slow] = await Promise.all([
+    read('cluster/overview'), read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
   ]);
-  const isMember = stats.server.acks !== null || health.checks.cluster;
-  const set = isMember ? asSet(await read('cluster/status')) : null;
-  return { health, stats, durability, history, hot, slow, isMember, set };
+  return { health, stats, overview, durability, history, hot, slow };
 }
 
-function show({ health, stats, durability, history, hot, slow, isMember, set }) {
-  const facts = { health, stats, durability, set, lost: isMember ? [] : lost(stats.replication), here: location.origin };
+function show({ health, stats, overview, durability, history, hot, slow }) {
+  const isMember = stats.server.acks !== null;
+  const facts = { verdict: overview.verdict, durability, isMember, lost: isMember ? [] : lost(stats.replication), here: location.origin };
   showVerdict(judge(facts));
   at('unlock').hidden = true;
   at('forget').hidden = !hasSecret();
-  at('rest').hidden = false;
+  at('rest').hidden = at('totals').hidden = at('nodes').hidden = false;
   say(at('name'), health.node_id);
-  say(at('server'), `${health.role}, version ${health.version}, up for ${span(health.uptime_seconds * 1000)}`);
+  say(at('server'), `version ${health.version}, up for ${span(health.uptime_seconds * 1000)}`);
   showFacts(facts);
-  showNodes(facts);
-  showScope(facts);
-  showHistory(history, stats.entries.max_bytes);
-  showSizing(stats.prediction, stats.entries, set?.autoscale);
+  showTotals(overview.totals);
+  showOperations(overview.operations);
+  showNodes(overview);
+  showScope(overview);
+  showHistory(history, stats.entries.max_bytes, Boolean(stats.tier));
+  showSizing(stats.prediction, stats.entries, overview.autoscale);
   showHot(hot);
   showSlow(slow);
   showTier(stats.tier);
-  showItems(stats.entries, Boolean(set?.cluster), stats.server.key_prefix ?? '');
-}
-
-/** A node outside of a replica set lists itself, but has no members. It may still be part of a cluster. */
-function asSet(status) {
-  const { replica_set: isSet, nodes, cluster, spares, autoscale } = status;
-  if (isSet === false || !nodes) return cluster ? { cluster, spares, autoscale } : null;
-  return { ...status, nodes: byName(nodes) };
+  showItems(stats.entries, overview.sets.length > 1, stats.server.key_prefix ?? '');
 }
 
 async function slowRequests() {
@@ -116,12 +111,15 @@ function showFailure(error) {
     showVerdict([{ level: 'warn', sentence: 'The server returns an error.', next: `${error.message}. ${since}` }]);
   }
   hideFacts();
+  // Their roles and states would contradict the verdict.
+  at('totals').hidden = at('operations').hidden = at('nodes').hidden = true;
 }
 
 function askForKey() {
   isLocked = true;
-  const wrong = 'It does not accept this key. To create one, run: emberkeep key add';
-  const next = hasSecret() ? wrong : 'A key with the role read is enough to look around.';
+  const wrong = 'It does not accept this key. A password of --requirepass works only on the Redis port. ' +
+    'Start the server with --admin-key-file and enter the key in that file, or ask its operator for an API key.';
+  const next = hasSecret() ? wrong : 'Enter the key of --admin-key-file, or an API key. The role read is enough to look around.';
   showVerdict([{ level: 'none', sentence: 'This server requires a key.', next }]);
   at('facts').hidden = true;
   at('rest').hidden = true;

@@ -49,8 +49,9 @@ function change(element, { text, data, ...rest }) {
 }
 
 /**
- * Shows rows in the body of a table. A cell is a text, or `{tag, …}` for an element as `make` makes it. Cells are changed in
- * place, so the focus and a selection survive. A cell that is alone is as wide as its row.
+ * Shows rows in the body of a table. A cell is a text, or `{tag, …}` for an element as `make` makes it. An array holds several
+ * such elements. Cells are changed in place,
+ * so the focus and a selection survive. A cell that is alone is as wide as its row.
  */
 export function fill(body, rows) {
   while (body.rows.length > rows.length) body.deleteRow(-1);
@@ -59,12 +60,12 @@ export function fill(body, rows) {
     while (row.cells.length > cells.length) row.deleteCell(-1);
     cells.forEach((cell, column) => {
       const own = row.cells[column] ?? row.appendChild(newCell(body, column));
-      if (cells.length === 1) own.colSpan = 99;
+      own.colSpan = cells.length === 1 ? body.parentElement.tHead.rows[0].cells.length : 1;
       if (typeof cell === 'string') return own.firstElementChild ? own.replaceChildren(cell) : say(own, cell);
-      const { tag, ...properties } = cell;
-      const inner = own.firstElementChild;
-      if (inner?.localName === tag) change(inner, properties);
-      else own.replaceChildren(make(tag, properties));
+      const parts = [cell].flat();
+      const fits = own.children.length === parts.length && parts.every(({ tag }, place) => own.children[place].localName === tag);
+      if (!fits) own.replaceChildren(...parts.map(({ tag }) => make(tag)));
+      parts.forEach(({ tag: _, ...properties }, place) => change(own.children[place], properties));
     });
   });
 }

@@ -28,7 +28,7 @@ const capital = text => text && text[0].toUpperCase() + text.slice(1);
 const asSentence = reason => reason && `The reason: ${reason.replace(/\.?$/, '.')}`;
 
 const NOTHING = 'nothing is lost';
-/** By the weakest guarantee: when a write is confirmed, what a killed process loses, and what a power cut loses. */
+/** By the weakest guarantee: when a write is acknowledged, what a killed process loses, and what a power cut loses. */
 const GUARANTEES = {
   unknown: [NONE, NONE, NONE],
   memory: ['when one server has it in memory', 'writes can be lost', 'writes can be lost'],
@@ -39,34 +39,22 @@ const GUARANTEES = {
 };
 const ONE_DISK = ['when it is on one disk', 'a failover can lose the last writes', 'a failover can lose the last writes'];
 
-export function showFacts({ health: { verdict }, stats, durability, set }) {
+export function showFacts({ verdict, durability, isMember }) {
   const { fsync, unsynced_bytes: unsynced } = durability;
-  const [level, killed, power] = verdict.guarantee === 'disk' && set?.nodes ? ONE_DISK : GUARANTEES[verdict.guarantee];
-  const isAllLost = fsync === 'off' && !set;
-  say(at('level'), `${level} (fsync ${fsync})`);
+  const [level, killed, power] = verdict.guarantee === 'disk' && isMember ? ONE_DISK : GUARANTEES[verdict.guarantee];
+  const isAllLost = fsync === 'off' && !isMember;
+  say(at('level'), level === NONE ? NONE : `${level} (fsync ${fsync})`);
   say(at('killed'), isAllLost ? 'everything is lost' : killed);
   const atRisk = verdict.guarantee === 'os' && unsynced ? `${bytes(unsynced)} of writes are lost` : power;
   say(at('power'), isAllLost ? 'everything is lost' : atRisk);
-  showLag(stats.replication, set);
+  const margin = verdict.survives_failures ? 'writes continue' : 'writes can stop';
+  say(at('margin'), verdict.writes ? margin : NONE);
   say(at('snapshot'), fsync === 'off' ? 'none is taken' : ago(durability.last_snapshot_at));
   say(at('backup'), ago(durability.last_backup_at));
   const { ms, bytes: toRead } = durability.replay_estimate;
   say(at('restart'), fsync === 'off' ? 'a moment, and loses all data' : `about ${span(Math.max(ms, 1))} (${bytes(toRead)})`);
   at('facts').hidden = false;
 }
-
-function showLag({ role, staleness_ms: staleness, replicas }, set) {
-  const isReplica = role === 'replica';
-  say(at('lag-name'), isReplica ? 'This replica' : 'Replicas');
-  if (isReplica) return say(at('lag'), staleness == null ? 'can have data of any age' : behind(staleness));
-  const others = set?.nodes?.filter(node => node.role !== 'primary') ?? replicas;
-  if (!others.length) return say(at('lag'), 'none');
-  if (others.some(({ state }) => state === 'broken')) return say(at('lag'), 'not all are working');
-  const worst = Math.max(...others.map(({ state, lag }) => (state === 'silent' ? Infinity : (lag?.ms ?? Infinity))));
-  say(at('lag'), worst === Infinity ? 'not all are connected' : behind(worst));
-}
-
-const behind = ms => (ms ? `${span(ms)} behind` : 'up to date');
 
 const ago = instant => (instant ? `${span(Math.max(now() - instant, 0))} ago` : 'none so far');
 

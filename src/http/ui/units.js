@@ -21,6 +21,9 @@ export function bytes(number) {
   return `${value >= 100 ? Math.round(value) : +value.toFixed(1)} ${['', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
 }
 
+/** `1.4 MiB of 1 GiB`. The limit may be null. */
+export const usage = (used, limit) => (limit == null ? bytes(used) : `${bytes(used)} of ${bytes(limit)}`);
+
 /** A span in milliseconds: `0.12 ms`, `1.9 s`, `4 min`, `3 h`, `12 days`. */
 export function span(ms) {
   if (ms == null) return NONE;

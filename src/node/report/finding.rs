@@ -1,8 +1,12 @@
 //! One statement of a verdict.
 
-use std::fmt;
+use std::{cmp::Reverse, fmt};
 
+use emberkeep_client::Address;
 use serde::{Deserialize, Serialize};
+
+/// Begins a warning that puts no data at risk, in every release.
+const SAFE_BUT: &str = "Safe, but ";
 
 /// How urgent a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,6 +44,57 @@ impl Finding {
 
     pub fn next(self, step: impl Into<String>) -> Finding {
         Finding { next: Some(step.into()), ..self }
+    }
+
+    /// Sorts the worst finding first. While writes fail, their cause precedes other findings of its level.
+    pub fn rank(&self, writes: bool) -> (Reverse<Severity>, bool) {
+        (Reverse(self.level), !writes && self.sentence.starts_with(SAFE_BUT))
+    }
+
+    /// Removes the claim of safety, for a verdict that contradicts it.
+    pub fn withdraw_safety(&mut self) {
+        if let Some(problem) = self.sentence.strip_prefix(SAFE_BUT) {
+            self.sentence = format!("Warning: {problem}");
+        }
+    }
+
+    /// Rewords a finding of another node, which is called `reporter` here. `origin` says where the finding applies.
+    pub fn relayed(&self, reporter: &str, origin: &str) -> Finding {
+        let (sentence, end) = (self.sentence_about(reporter), format!(" ({origin})."));
+        // A chain of read replicas relays a finding several times.
+        let sentence = sentence.trim_end_matches(&end).trim_end_matches('.').to_owned() + &end;
+        Finding { sentence, ..self.clone() }
+    }
+
+    /// The finding of another node without its judgement, as the reason of a finding here.
+    pub fn cause(&self, reporter: &str) -> String {
+        let sentence = self.sentence_about(reporter);
+        match (sentence.trim_end_matches('.').split_once(": "), &self.reason) {
+            (Some((_, cause)), Some(reason)) => format!("{cause}; {reason}"),
+            (Some((_, cause)), None) => cause.to_owned(),
+            (None, Some(reason)) => reason.clone(),
+            (None, None) => sentence.clone(),
+        }
+    }
+
+    fn sentence_about(&self, reporter: &str) -> String {
+        self.sentence.replace("this server", reporter).replace("this node", reporter)
+    }
+
+    /// Addresses the command to another node. Without its address, the command and the clause that introduces it are dropped.
+    pub fn run_at(self, node: Option<&Address>) -> Finding {
+        match (&self.run, node) {
+            (None, _) => self,
+            (Some(run), Some(node)) => {
+                Finding { run: Some(run.replace("THIS-NODE", &node.to_string())), ..self }
+            }
+            (Some(_), None) => {
+                let next = self.next.as_deref().unwrap_or_default();
+                let steps = next.rfind(". ").map_or("", |end| &next[..end + 2]);
+                let next = format!("{steps}The status of a node of that replica set has further steps.");
+                Finding { next: Some(next), run: None, ..self }
+            }
+        }
     }
 
     pub fn run(self, arguments: &str) -> Finding {

@@ -46,7 +46,7 @@ impl Guarantee {
                 "A node of an earlier release does not report it.",
             ),
             Guarantee::Memory => (
-                "Not stored: confirmed writes can be lost when one server stops.",
+                "Not stored: acknowledged writes can be lost when one server stops.",
                 "Its flags allow writes that are only in its memory.",
             ),
             Guarantee::QuorumMemory => (
@@ -58,7 +58,7 @@ impl Guarantee {
                 "With --fsync always it would lose nothing.",
             ),
             Guarantee::Disk if has_copies => (
-                "Some confirmed writes are on one disk only: the loss of that node can lose them.",
+                "Some acknowledged writes are on one disk only: the loss of that node can lose them.",
                 "A set has only one node, or runs with --min-write-level one.",
             ),
             Guarantee::Disk | Guarantee::Quorum => return None,
@@ -83,12 +83,30 @@ pub(crate) struct SetState {
     pub zones: ZoneState,
     pub sizing: Option<Sizing>,
     pub operations: Vec<Operation>,
+    /// The last known members. Release 0.2.0 reports none.
+    pub members: Vec<MemberState>,
     /// No node of the set has answered.
     #[serde(skip)]
     pub is_silent: bool,
     /// The address of the primary, if it has answered.
     #[serde(skip)]
     pub primary: Option<Address>,
+}
+
+/// A member as its set judges it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemberState {
+    pub name: String,
+    /// `None` for a node without a set, which may not know its address.
+    pub url: Option<String>,
+    pub zone: Option<String>,
+    pub is_primary: bool,
+    pub votes: bool,
+    /// The name of the state, as in `cluster status`.
+    pub state: String,
+    pub problem: Option<String>,
+    pub lag_ms: Option<u64>,
 }
 
 /// How full a set is.
@@ -108,6 +126,10 @@ pub(crate) struct Memory {
 }
 
 impl SetState {
+    pub fn worst_finding(&self) -> Option<&Finding> {
+        self.findings.iter().min_by_key(|finding| finding.rank(self.writes))
+    }
+
     pub fn refuse_writes(&mut self, why: Finding) {
         (self.writes, self.survives_failures) = (false, 0);
         self.findings.push(why);
@@ -125,8 +147,14 @@ impl Survey {
         self.0.borrow()
     }
 
-    pub fn record(&self, set: Option<u16>, state: SetState) {
-        self.0.send_modify(|answers| drop(answers.insert(set, state)));
+    /// A silent set keeps its members, so that the overview can still name them.
+    pub fn record(&self, set: Option<u16>, mut state: SetState) {
+        self.0.send_modify(|answers| {
+            if let Some(last) = answers.remove(&set).filter(|_| state.is_silent) {
+                state.members = last.members;
+            }
+            answers.insert(set, state);
+        });
     }
 
     /// Forgets the sets that are no longer asked.

@@ -15,7 +15,7 @@ use crate::node::{
             Severity::{Bad, Note, Warn},
         },
         operations::Operation,
-        set_state::{Guarantee, Memory, SetState},
+        set_state::{Guarantee, MemberState, Memory, SetState},
         sizing::Sizing,
     },
 };
@@ -51,7 +51,7 @@ impl HealthMonitor {
         }
         if let Some(cause) = &stats.halted {
             let kept = match self.storage.settings().fsync {
-                Fsync::Always => "All confirmed writes are on the disk.",
+                Fsync::Always => "All acknowledged writes are on the disk.",
                 _ => "The last writes before the error may be lost.",
             };
             let halted = Finding::new(Bad, "Writes are refused: the log has stopped after a disk error.")
@@ -143,6 +143,13 @@ impl HealthMonitor {
             writes: true,
             guarantee,
             zones: self.topology.zones_without_set(),
+            members: vec![MemberState {
+                name: self.log.name(),
+                zone: self.topology.zone().cloned(),
+                is_primary: true,
+                state: if stats.halted.is_some() { "halted" } else { "ready" }.to_owned(),
+                ..MemberState::default()
+            }],
             ..SetState::default()
         };
         if self.is_disk_hung.load(Ordering::Relaxed) {
@@ -152,7 +159,7 @@ impl HealthMonitor {
         } else if stats.disk_full {
             let next = "Free some space on the disk of the data directory. Then writes work again. Reads work, and deletes while their reserve lasts.";
             state.refuse_writes(
-                Finding::new(Bad, "Writes are refused: the disk is full. Confirmed writes are safe.")
+                Finding::new(Bad, "Writes are refused: the disk is full. Acknowledged writes are safe.")
                     .next(next),
             );
         }
@@ -163,7 +170,8 @@ impl HealthMonitor {
     fn state_of_upstream(&self) -> Option<SetState> {
         let mut state = self.topology.survey.answers().get(&None).filter(|told| !told.is_silent)?.clone();
         for finding in &mut state.findings {
-            (finding.sentence, finding.run) = (format!("The primary reports: {}", finding.sentence), None);
+            *finding =
+                finding.relayed("the upstream node", "reported upstream").run_at(state.primary.as_ref());
         }
         Some(state)
     }

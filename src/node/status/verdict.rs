@@ -112,7 +112,13 @@ impl HealthMonitor {
         {
             findings.push(self.of_eviction());
         }
-        findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        findings.sort_by_key(|finding| finding.rank(writes));
+        if !writes
+            || findings[0].level == Bad
+            || matches!(guarantee, Guarantee::Memory | Guarantee::QuorumMemory)
+        {
+            findings.iter_mut().for_each(Finding::withdraw_safety);
+        }
         Verdict { level: findings[0].level, reads, writes, guarantee, survives_failures, findings }
     }
 
@@ -133,10 +139,10 @@ impl HealthMonitor {
         let mut new = placement.map.sets.iter().filter(|(_, set)| set.weight > 0 && set.slots.is_empty());
         new.find_map(|(number, _)| {
             let state = answers.get(&Some(*number)).filter(|state| state.reads && !state.writes)?;
-            let why = state.findings.iter().max_by_key(|finding| finding.level)?;
+            let why = state.worst_finding()?;
             Some(
                 Finding::new(Warn, format!("Safe, but replica set {number} cannot take its slots."))
-                    .because(&why.sentence),
+                    .because(why.cause(reporter(state))),
             )
         })
     }
@@ -153,7 +159,17 @@ impl HealthMonitor {
             Guarantee::Quorum => " of most nodes of its replica set".to_owned(),
             _ => String::new(),
         };
-        Finding::new(Severity::Ok, format!("Safe: every confirmed write is on the disk{place}."))
+        Finding::new(Severity::Ok, format!("Safe: every acknowledged write is on the disk{place}."))
+    }
+
+    /// The log has no table of nodes, so an outage is logged with the error of each member.
+    fn log_finding(&self, finding: &Finding) {
+        let view = self.log.set_view();
+        let is_outage = view.state.worst_finding() == Some(finding);
+        match view.trouble.as_ref().filter(|_| is_outage) {
+            Some(trouble) => tracing::warn!("{} ({})", finding.sentence, trouble.why),
+            None => tracing::warn!("{finding}"),
+        }
     }
 
     /// Logs the first eviction, each warning of the verdict when it begins, and the end of the last one. Never returns.
@@ -180,7 +196,7 @@ impl HealthMonitor {
             lasting
                 .clone()
                 .filter(|finding| !logged.contains(&finding.sentence))
-                .for_each(|finding| tracing::warn!("{finding}"));
+                .for_each(|finding| self.log_finding(finding));
             if findings.is_empty() || lasting.clone().next().is_some() {
                 logged = lasting.map(|finding| finding.sentence.clone()).collect();
             }
@@ -194,27 +210,20 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
     let Some(state) = state else {
         return Some(Finding::new(Warn, format!("The state of replica set {number} is not known yet.")));
     };
-    let worst = state.findings.iter().min_by_key(|finding| std::cmp::Reverse(finding.level))?;
+    let worst = state.worst_finding()?.clone().run_at(state.primary.as_ref());
     let sentence = match worst.level {
         _ if state.is_silent => format!("Some keys are unavailable: replica set {number} does not answer."),
         _ if !state.reads => format!("Some keys are unavailable: replica set {number} serves none."),
         _ if !state.writes => format!("Some keys cannot be written: replica set {number} takes no writes."),
-        Bad => format!("At risk: replica set {number} has a problem."),
-        Warn => format!("Safe, but replica set {number} has a problem."),
+        Bad | Warn => return Some(worst.relayed(reporter(state), &format!("replica set {number}"))),
         _ => return None,
     };
-    // The finding's command would be for a node of that set.
-    Some(Finding {
-        level: worst.level,
-        sentence,
-        reason: Some(worst.to_string()),
-        next: worst
-            .run
-            .as_ref()
-            .map(|_| format!("Ask a node of replica set {number} for the next step."))
-            .or(worst.next.clone()),
-        run: None,
-    })
+    Some(Finding { sentence, reason: Some(worst.cause(reporter(state))), ..worst })
+}
+
+/// Describes the node that has reported the state of another set.
+fn reporter(state: &SetState) -> &'static str {
+    if state.is_primary { "the primary" } else { "a replica" }
 }
 
 /// The finding for a failed health check that no other finding covers.
@@ -226,5 +235,29 @@ fn of_check(name: &str, status: Status, text: &str) -> Finding {
             .next("The log grows, and a restart takes longer than usual. Check the free disk space, and the messages of the server."),
         _ if status == Status::Fail => Finding::new(Bad, format!("The check `{name}` of this server fails.")).because(text),
         _ => Finding::new(Warn, format!("The check `{name}` of this server warns.")).because(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn relay(writes: bool, findings: Vec<Finding>) -> Finding {
+        let state = SetState { reads: true, writes, is_primary: true, findings, ..SetState::default() };
+        of_other_set(2, Some(&state)).unwrap()
+    }
+
+    #[test]
+    fn a_finding_of_another_set_is_not_nested_and_not_about_this_node() {
+        let found = relay(true, vec![Finding::new(Warn, "Safe, but this node is slow.").because("why")]);
+        assert_eq!(found.to_string(), "Safe, but the primary is slow (replica set 2). (why)");
+        assert_eq!(found.relayed("the primary", "replica set 2"), found);
+    }
+
+    #[test]
+    fn the_reason_for_refused_writes_is_never_a_claim_of_safety() {
+        let findings = ["Safe, but a zone is late.", "Writes wait: the nodes are electing."];
+        let found = relay(false, findings.map(|sentence| Finding::new(Warn, sentence)).into());
+        assert_eq!(found.reason.unwrap(), "the nodes are electing");
     }
 }

@@ -93,7 +93,7 @@ impl Standing {
                  the other one and restart this one"
             )),
             None => (!self.ballot.admits(last)).then(|| {
-                "its directory is an old copy that lacks confirmed writes, and a failover may lose them: empty it, and run `cluster add`".to_owned()
+                "its directory is an old copy that lacks acknowledged writes, and a failover may lose them: empty it, and run `cluster add`".to_owned()
             }),
         };
     }

@@ -11,7 +11,7 @@ use crate::{
             Severity::{Bad, Warn},
         },
         replication::view::{Cause, Trouble},
-        set_state::{Guarantee, SetState},
+        set_state::{Guarantee, MemberState, SetState},
     },
     replica_set::{membership::identity::is_memory_only, timing::UNREADY_AFTER},
 };
@@ -35,12 +35,15 @@ impl Facts {
             guarantee,
             survives_failures,
             zones: self.zone_state(assessment),
+            members: self.member_states(assessment),
             ..SetState::default()
         };
         state.findings.extend(self.zone_findings(assessment));
         match &assessment.trouble {
             Some(trouble) => {
-                state.refuse_writes(self.of_trouble(trouble, assessment, is_lasting).because(&trouble.why))
+                let mut finding = self.of_trouble(trouble, assessment, is_lasting);
+                finding.reason.get_or_insert_with(|| trouble.why.clone());
+                state.refuse_writes(finding)
             }
             None => state.findings.extend(
                 assessment
@@ -62,6 +65,35 @@ impl Facts {
             );
         }
         state
+    }
+
+    fn member_states(&self, assessment: &Assessment) -> Vec<MemberState> {
+        let states = self.members.iter().map(|(id, member)| {
+            let Condition { state, problem, lag } = assessment.members.get(id).cloned().unwrap_or_default();
+            MemberState {
+                name: member.name.clone(),
+                url: Some(member.http.clone()),
+                zone: self.layout.zones.get(id).cloned(),
+                is_primary: self.primary == Some(*id),
+                votes: self.voters.contains(id),
+                state: serde_json::json!(state).as_str().expect("a state is a name").to_owned(),
+                problem,
+                lag_ms: lag.map(|lag| lag.ms),
+            }
+        });
+        states.collect()
+    }
+
+    /// Names the silent members. Their addresses and errors are in their own rows, and in the health checks.
+    fn silent_members(&self, assessment: &Assessment) -> String {
+        let silent = assessment.members.iter().filter(|(_, member)| member.state == State::Silent);
+        let mut names = Vec::from_iter(silent.map(|(id, _)| self.name(*id)));
+        names.sort_unstable();
+        match &names[..] {
+            [] => "the replica set has no primary".to_owned(),
+            [only] => format!("{only} is silent"),
+            [others @ .., last] => format!("{} and {last} are silent", others.join(", ")),
+        }
     }
 
     /// Whether a member stores writes, and is at most seconds behind.
@@ -105,7 +137,8 @@ impl Facts {
                         "Writes are refused: only {answering} of {size} {}nodes {answer}.",
                         self.voting_word()
                     ),
-                );
+                )
+                .because(self.silent_members(assessment) + self.rescue(answering));
                 let next = format!("{needed} nodes are needed. Start the silent ones, or check the network.");
                 match self.zone_without_quorum() {
                     Some(zone) => refused
@@ -116,6 +149,7 @@ impl Facts {
             }
             Cause::Outage if self.primary.is_none() && !is_troubled && !is_lasting => {
                 Finding::new(Warn, "Writes wait: the nodes are electing a new primary.")
+                    .because(self.silent_members(assessment))
                     .next("That takes one or two seconds.")
             }
             Cause::Outage => Finding::new(Bad, "Writes cannot commit.")

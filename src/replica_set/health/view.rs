@@ -265,7 +265,7 @@ impl Facts {
     }
 
     /// What to do if only `left` members of a set without disks remain: waiting helps only if the others still run.
-    fn rescue(&self, left: usize) -> &'static str {
+    pub fn rescue(&self, left: usize) -> &'static str {
         if left >= self.quorum() || !is_memory_only(self.own) {
             return "";
         }

@@ -1,0 +1,125 @@
+//! The report of one node about itself, for the overview.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use emberkeep_client::{Address, Client, empty};
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    message::{OF_NODE, STATE, UNSUPPORTED, decode},
+    sets::Transport,
+};
+use crate::{
+    node::{Node, Role, replication::Link, set_state::Memory},
+    replies::{node::Health, overview::Figures},
+};
+
+/// A person waits for the overview, so a slower node is listed without its figures.
+pub(super) const REPORT_MAX: Duration = Duration::from_secs(1);
+/// The request rate is the mean of this many seconds.
+const RATE_SECONDS: usize = 5;
+const HEALTH_LEN_MAX: usize = 1 << 20;
+
+/// Release 0.2.0 answers with its `SetState` instead, which has `is_primary` and `memory`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeReport {
+    pub is_primary: bool,
+    #[serde(skip_serializing)]
+    memory: Option<Memory>,
+    /// Identifies the process, which may have several addresses.
+    pub run_id: String,
+    pub name: Option<String>,
+    pub zone: Option<String>,
+    /// The state of the node, for a row that no replica set judges.
+    pub state: Option<String>,
+    pub figures: Figures,
+    /// The address of each connected read replica, as in [`Address::to_name`], and its lag in milliseconds.
+    pub read_replicas: Vec<(String, Option<u64>)>,
+}
+
+impl NodeReport {
+    /// Waits for no disk and no other node.
+    pub fn of(node: &Node) -> NodeReport {
+        let (is_primary, members) = (node.role() == Role::Primary, node.replica_set().members);
+        let mut replicas = node.replicas();
+        replicas.retain(|replica| members.values().all(|member| member.http != replica.at.http));
+        let state = match node.upstream().map(|upstream| upstream.link) {
+            _ if node.stats().halted.is_some() => "halted",
+            _ if node.was_removed() => "removed",
+            _ if is_primary => "ready",
+            Some(Link::Following) => "following",
+            Some(Link::Copying(..)) => "copying",
+            Some(Link::Connecting(_)) => "connecting",
+            Some(Link::Refused(_) | Link::OtherData(_)) => "refused",
+            None if node.is_member() => "waiting",
+            None => "up",
+        };
+        NodeReport {
+            is_primary,
+            memory: None,
+            run_id: node.run_id().to_owned(),
+            name: Some(node.log().name()),
+            zone: node.topology().zone().cloned(),
+            state: Some(state.to_owned()),
+            figures: figures(node),
+            read_replicas: Vec::from_iter(replicas.iter().map(|replica| {
+                (replica.at.http.to_name(), replica.behind.map(|lag| lag.as_millis() as u64))
+            })),
+        }
+    }
+
+    /// # Errors
+    /// Why the node has not answered within [`REPORT_MAX`].
+    pub async fn ask(
+        transport: &dyn Transport,
+        node: &Address,
+        cluster: Option<&str>,
+    ) -> Result<NodeReport, String> {
+        let deadline = Instant::now() + REPORT_MAX;
+        let mut report = match transport.call(node, cluster, STATE, OF_NODE.to_vec(), REPORT_MAX).await {
+            Err(why) if why.starts_with(UNSUPPORTED) => NodeReport::default(),
+            answer => decode(&answer?)?,
+        };
+        if let Some(memory) = report.memory {
+            (report.figures.bytes, report.figures.max_bytes) = (Some(memory.bytes), memory.max_bytes);
+        }
+        if report.name.is_none()
+            && let Ok(Some(health)) = timeout_at(deadline, health_of(node)).await
+        {
+            report.is_primary = health.role == "primary";
+            (report.name, report.figures.version) = (Some(health.node_id), Some(health.version));
+        }
+        Ok(report)
+    }
+}
+
+fn figures(node: &Node) -> Figures {
+    let (stats, traffic) = (node.stats(), node.traffic());
+    let (samples, _) = traffic.history.read();
+    let recent = &samples[samples.len().saturating_sub(RATE_SECONDS)..];
+    let requests: u64 = recent.iter().filter_map(|[requests, ..]| *requests).sum();
+    let http = traffic.http().map_or(0, |http| http.connected());
+    let redis = traffic.redis().map_or(0, |redis| redis.connected.load(Ordering::Relaxed));
+    Figures {
+        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+        keys: Some(stats.items),
+        bytes: Some(stats.bytes),
+        max_bytes: stats.max_bytes,
+        resident_bytes: node.storage().tier_stats().map(|_| node.storage().resident_bytes(&stats)),
+        disk_room_bytes: node.engine().disk_capacity().map(|capacity| capacity.saturating_sub(stats.bytes)),
+        connections: Some(http + redis),
+        requests_per_second: Some(requests / recent.len().max(1) as u64),
+    }
+}
+
+/// The name and the version of an earlier release are only in `/health`.
+async fn health_of(node: &Address) -> Option<Health> {
+    let request = Request::get("/health").body(empty()).ok()?;
+    let reply = Client::new(node.clone(), None).send(request).await.ok()?;
+    let body = Limited::new(reply.into_body(), HEALTH_LEN_MAX).collect().await.ok()?.to_bytes();
+    decode::<Health>(&body).ok().filter(|health| health.checks.is_some())
+}

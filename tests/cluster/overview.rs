@@ -1,0 +1,93 @@
+//! `status` and `/cluster/overview` list every node with its true role.
+
+use serde_json::Value;
+
+use crate::support::{
+    Cluster, Node, Security, Site,
+    wait::{TIMEOUT, wait_for},
+};
+
+fn rows(overview: &Value) -> impl Iterator<Item = &Value> {
+    overview["sets"].as_array().into_iter().flatten().flat_map(|set| set["nodes"].as_array().unwrap())
+}
+
+/// Waits until the rows have these values in a column.
+#[track_caller]
+fn until_column(node: &Node, column: &str, values: &[&str]) -> Value {
+    node.wait_json(TIMEOUT, "/cluster/overview", &format!("{column} {values:?}"), |overview| {
+        Vec::from_iter(rows(overview).map(|row| row[column].as_str().unwrap_or("-"))) == values
+    })
+}
+
+/// Waits until all nodes have reported their figures, and the totals count this many keys.
+#[track_caller]
+fn until_complete(node: &Node, keys: u64) {
+    node.wait_json(TIMEOUT, "/cluster/overview", "all figures", |overview| {
+        overview["totals"]["keys"] == keys
+            && overview["totals"]["partial"] == false
+            && rows(overview).filter(|row| row["self"] == true).count() == 1
+            && rows(overview).all(|row| row["bytes"].is_u64() && row["disk_room_bytes"].is_u64())
+    });
+}
+
+#[track_caller]
+fn until_status(node: &Node, code: i32, words: &str) -> String {
+    wait_for(words, || {
+        let run = node.run("status");
+        (run.code == Some(code) && run.out.contains(words)).then(|| run.text()).ok_or_else(|| run.text())
+    })
+}
+
+#[test]
+fn a_cluster_with_tls_and_keys_is_listed_while_its_nodes_freeze_and_die() {
+    let mut cluster = Cluster::plan(&Site::with(Security::TlsAndKeys), &[1, 3], &[]).start();
+    for key in 0..20 {
+        cluster[0].insist("PUT", &format!("/v1/keys/{key}"), b"v");
+    }
+    cluster.iter().for_each(|node| until_complete(node, 20));
+    until_status(&cluster[0], 0, "nodes up: 4 of 4");
+    let anonymous = cluster[0].client().with_key(None).ask("GET", "/cluster/overview", &[], b"");
+    assert_eq!(anonymous.unwrap().status, 401);
+
+    cluster[1].signal("STOP");
+    let text = until_status(&cluster[0], 4, "Safe, but node1 does not answer (replica set 2).");
+    assert_eq!(text.matches("Safe, but").count(), 1, "{text}");
+
+    cluster[2].kill();
+    for node in [0, 3] {
+        until_column(&cluster[node], "state", &["ready", "silent", "silent", "waiting"]);
+        until_column(&cluster[node], "role", &["primary", "-", "-", "replica"]);
+        let text = until_status(&cluster[node], 1, "node1 and node2 are silent.");
+        assert!(!text.contains("Safe"), "{text}");
+    }
+
+    cluster[3].kill();
+    let overview = until_column(&cluster[0], "state", &["ready", "silent", "silent", "silent"]);
+    assert_eq!(
+        Vec::from_iter(rows(&overview).skip(1).map(|row| row["name"].clone())),
+        ["node1", "node2", "node3"]
+    );
+    until_status(&cluster[0], 1, "These totals are partial");
+    cluster[3].run("status").is(3, &[]);
+}
+
+#[test]
+fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
+    let site = Site::new();
+    let mut primary = site.start("a", &["--node-id", "a"]);
+    primary.put("key", b"v");
+    until_status(&primary, 0, "nodes up: 1 of 1, keys: 1,");
+    let second = site.start("b", &["--node-id", "b", "--replica-of", &primary.url()]);
+    let third = site.start("c", &["--node-id", "c", "--replica-of", &second.url()]);
+    for node in [&primary, &second, &third] {
+        until_column(node, "name", &["a", "b", "c"]);
+        until_column(node, "role", &["primary", "read replica", "read replica"]);
+        until_complete(node, 1);
+    }
+    let printed: Value = serde_json::from_str(&primary.run("status --json").out).unwrap();
+    assert_eq!(printed["totals"]["keys"], 1);
+
+    primary.kill();
+    until_column(&second, "state", &["silent", "connecting", "following"]);
+    until_status(&second, 1, "Old data");
+}
