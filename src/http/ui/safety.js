@@ -14,7 +14,7 @@ export function showVerdict([{ level, sentence, reason, next, run }, ...also]) {
   sayOrHide(at('reason'), asSentence(reason));
   sayOrHide(at('next'), capital(next));
   sayOrHide(at('run'), run);
-  const lines = also.map(other => [other.sentence, asSentence(other.reason), other.next, other.run].filter(Boolean).join(' '));
+  const lines = also.map(other => [other.sentence, asSentence(other.reason), other.next, other.run].filter(Boolean).join('\n'));
   if (lines.join() !== [...at('also').children].map(line => line.textContent).join()) {
     at('also').replaceChildren(...lines.map(text => make('li', { text })));
   }
