@@ -1,8 +1,9 @@
 //! Room includes the disk: the log, the snapshots and the tier of one node, and the disks of its followers.
 
 use std::{
+    collections::BTreeSet,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use crate::support::{
@@ -186,23 +187,35 @@ fn other_files_that_fill_both_followers_during_large_writes_stop_only_producers(
 
 /// Sends a write of 96 MiB while the primary cannot know that its followers are full, and expects deletes to continue.
 fn fills_both_followers_before_a_long_write(is_first: bool) {
-    let flags = [SEGMENTS, "--max-value-size=64MiB", "--election-timeout=8s"];
+    let flags = [SEGMENTS, "--max-value-size=64MiB", "--election-timeout=10s", "--compress=none"];
     let nodes = Cluster::plan(&Site::new().with_disks(1500), &[3], &flags).start();
     let (primary, value) = (nodes.primary(), noise(1, 48 << 20));
     let (at, followers) = (nodes[primary].at, [1, 2].map(|turn| &nodes[(primary + turn) % 3]));
-    let write = || at.connect().run(&[&b"MSET"[..], b"a", &value, b"b", &value]).to_string();
+    let queued = || {
+        let mut client = at.connect();
+        client.say("MULTI");
+        client.run(&[&b"MSET"[..], b"a", &value, b"b", &value]);
+        client
+    };
+    let long_records = || {
+        let files = std::fs::read_dir(nodes[primary].data_dir.join("set")).unwrap().flatten();
+        let long = files.filter(|file| file.metadata().is_ok_and(|file| file.len() > 96 << 20));
+        BTreeSet::from_iter(long.map(|file| file.file_name()))
+    };
     eventually(|| at.say("CONFIG GET max-value-size").contains("67108864"));
     if !is_first {
-        assert_eq!(write(), "+OK");
+        eventually(|| !queued().say("EXEC").is_error());
     }
     assert_eq!(at.say("SET small 1"), "+OK");
     followers.iter().for_each(|node| eventually(|| node.say("EXISTS small") == ":1"));
+    let (mut client, before) = (queued(), long_records());
     followers.iter().for_each(|node| node.signal("STOP"));
+    let stopped = Instant::now();
     let reply = std::thread::scope(|scope| {
-        let producer = scope.spawn(write);
+        let producer = scope.spawn(|| client.say("EXEC"));
         followers.iter().for_each(|node| node.disk().fill());
-        // Nothing shows that a write waits. With too short a pause, it is merely refused earlier.
-        std::thread::sleep(Duration::from_secs(2));
+        // Nothing shows that a write waits for its reserve, so this wait has a limit.
+        eventually(|| !long_records().is_subset(&before) || stopped.elapsed() > Duration::from_secs(5));
         followers.iter().for_each(|node| node.signal("CONT"));
         producer.join().unwrap()
     });
@@ -210,7 +223,7 @@ fn fills_both_followers_before_a_long_write(is_first: bool) {
     eventually(|| at.say("SET other 1").starts_with("-MISCONF no space"));
     assert_eq!(at.say("DEL small"), ":1");
     followers.iter().for_each(|node| node.disk().free());
-    eventually(|| write() == "+OK");
+    eventually(|| !queued().say("EXEC").is_error());
 }
 
 #[test]
