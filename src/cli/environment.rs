@@ -19,19 +19,39 @@ const INTERNAL: [&str; 3] = ["DEV_PARENT", "RECOVERY_MANDATE", "TEST_"];
 
 /// Returns a warning for each unknown variable of this process.
 pub(super) fn warnings() -> impl Iterator<Item = String> {
-    env::vars_os()
-        .filter_map(|(variable, value)| warning(&variable.to_string_lossy(), &value.to_string_lossy()))
+    variables().filter_map(|(variable, value)| warning(&variable, &value))
 }
 
 /// Prints the warnings where no server log exists.
 pub(super) fn print_warnings() {
-    for warning in warnings() {
-        writeln!(io::stderr(), "{}: warning: {warning}", name::PRODUCT).ok();
-    }
+    warnings().for_each(print);
+}
+
+/// Prints only the warnings about a misspelt address or key. Tools run in scripts, which may have variables of their own.
+pub(super) fn print_tool_warnings() {
+    let typos = variables().filter(|(variable, _)| suffix(variable).and_then(typo_of).is_some());
+    typos.filter_map(|(variable, value)| warning(&variable, &value)).for_each(print);
+}
+
+fn print(warning: String) {
+    writeln!(io::stderr(), "{}: warning: {warning}", name::PRODUCT).ok();
+}
+
+fn variables() -> impl Iterator<Item = (String, String)> {
+    env::vars_os().map(|(variable, value)| (variable.display().to_string(), value.display().to_string()))
+}
+
+fn suffix(variable: &str) -> Option<&str> {
+    variable.strip_prefix(name::ENV)?.strip_prefix('_')
+}
+
+/// Returns the name in [`OTHERS`] that is at most one edit away.
+fn typo_of(given: &str) -> Option<&'static str> {
+    OTHERS.into_iter().find(|known| strsim::osa_distance(known, &given.to_uppercase()) <= 1)
 }
 
 fn warning(variable: &str, value: &str) -> Option<String> {
-    let given = variable.strip_prefix(name::ENV)?.strip_prefix('_')?;
+    let given = suffix(variable)?;
     let known = ROWS.iter().map(|row| sources::variable_suffix(row.name)).chain(OTHERS.map(str::to_owned));
     let known = Vec::from_iter(known);
     if known.iter().any(|known| known == given)
@@ -41,6 +61,7 @@ fn warning(variable: &str, value: &str) -> Option<String> {
         return None;
     }
     let nearest = sources::nearest(known.iter().map(String::as_str), &given.to_uppercase())?;
+    let nearest = typo_of(given).unwrap_or(nearest);
     Some(format!(
         "the unknown variable {} is ignored, did you mean {}_{nearest}?",
         secrets::name_only(variable),

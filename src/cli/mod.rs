@@ -94,8 +94,10 @@ pub fn run(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    if matches!(args.command, Some(Command::Config(_) | Command::Dev(_) | Command::Doctor(_))) {
-        environment::print_warnings();
+    match args.command {
+        None | Some(Command::Serve(_)) => {}
+        Some(Command::Config(_) | Command::Dev(_) | Command::Doctor(_)) => environment::print_warnings(),
+        Some(_) => environment::print_tool_warnings(),
     }
     // `serve` starts its log later, by its own flags.
     let log = match args.command {
