@@ -517,6 +517,8 @@ fn open(
     if settings.engine.fsync != Fsync::Off && config.redis_server.is_none() && !parent.exists() {
         let failed = |e| format!("cannot create the data directory dir={}: {e}", dir.display());
         create_dirs(&*components.vfs, parent).map_err(|e| Error::new(Code::Io, failed(e)))?;
+        let what = "the parent of the data directory was missing, and has been created";
+        tracing::warn!(dir = %parent.display(), "{what}: stop the server if its volume is not mounted");
     }
     let (opening, seat) = match opening {
         Some(opening) => (opening, None),
