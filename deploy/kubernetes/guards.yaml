@@ -63,7 +63,8 @@ spec:
     - expression: variables.after % 3 == 0 || variables.after == variables.before
       message: the number of pods must be a multiple of 3, because each 3 pods are a replica set
     # The scheduler spreads all pods over the zones, and knows no sets. Zonal volumes make its choice permanent.
-    - expression: variables.after <= variables.before + 3
+    # A stopped or recreated StatefulSet must be able to return at its full size.
+    - expression: variables.after <= variables.before + 3 || variables.before == 0
       message: add 3 pods at a time and wait until they run, or a set may get its majority in one zone
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -216,13 +216,22 @@ def check_autoscaling(plane: ControlPlane) -> None:
     plane.wait(lambda: plane.has_ready(6), "6 pods")
 
 
+def check_recreation(plane: ControlPlane) -> None:
+    """A StatefulSet of several sets can be created again at its size, as for larger volumes."""
+    path = "/apis/apps/v1/namespaces/default/statefulsets"
+    spec = plane.call("GET", f"{path}/emberkeep-set")["spec"]
+    assert spec["replicas"] > 3
+    plane.kubectl(f"delete {SET}")
+    plane.create(path, "emberkeep-set", spec)
+
+
 def main() -> None:
     if os.getpid() != 1:
         os.execvp("unshare", ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", *sys.argv])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     with Site(Path(__file__)) as site:
         plane = ControlPlane(site)
-        for check in [check_apply, check_update, check_manual_scaling, check_autoscaling]:
+        for check in [check_apply, check_update, check_manual_scaling, check_autoscaling, check_recreation]:
             check(plane)
             print("passed:", check.__doc__, flush=True)
 
