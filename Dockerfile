@@ -3,12 +3,28 @@
 #   docker build -t emberkeep .
 #   docker run -p 127.0.0.1:8080:8080 -v emberkeep:/data emberkeep --insecure-no-auth
 #
-# deploy/README.md says how to run it with a key.
+# deploy/README.md says how to run it with a key, and describes the variant `--target redis`.
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     cargo build --release --locked && deploy/image-root target/release/emberkeep /image && mkdir /data
+
+# This variant replaces the official Redis image, so it has a shell, redis-cli, and the same user and directory.
+FROM debian:bookworm-slim AS redis
+RUN groupadd --system --gid 999 redis && useradd --system --gid redis --uid 999 --home-dir /data redis && \
+    apt-get update && apt-get install --yes --no-install-recommends redis-tools ca-certificates && rm -rf /var/lib/apt/lists/* && \
+    install -d -o redis -g redis /data && \
+    ln -s redis-server /usr/local/bin/valkey-server && ln -s /usr/bin/redis-cli /usr/local/bin/valkey-cli
+COPY --from=build /image/emberkeep /usr/local/bin/
+COPY --from=build /image/usr/share/doc /usr/share/doc
+COPY deploy/redis-image/docker-entrypoint.sh deploy/redis-image/redis-server /usr/local/bin/
+COPY deploy/redis-image/defaults.conf /etc/emberkeep/
+VOLUME /data
+WORKDIR /data
+EXPOSE 6379
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["redis-server"]
 
 FROM scratch
 COPY --from=build /image /

@@ -3,13 +3,13 @@
 #   server    localhost:8080 and localhost:6379
 #   replica   localhost:8090 and localhost:6390
 #
-# Two profiles start nodes of a cluster beside them (docs/cluster.md). HTTP is on localhost:8081 to 8086, the Redis protocol on
+# Two profiles start nodes of a cluster beside them (docs/scaling.md). HTTP is on localhost:8081 to 8086, the Redis protocol on
 # localhost:6381 to 6386:
 #
 #   docker compose --profile three up   node1 to node3: a replica set, in which any node may die
 #   docker compose --profile six up     node4 to node6 too: a second set, which takes half of the keys
 #
-# With one set, each of localhost:7381 to 7383 connects a plain Redis client to the current primary (docs/primary-port.md).
+# With one set, each of localhost:7381 to 7383 connects a plain Redis client to the current primary (docs/clients.md).
 #
 # A third profile shows server and replica in Grafana, on http://localhost:3000, and their alerts on http://localhost:9090/alerts:
 #
