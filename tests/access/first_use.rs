@@ -12,6 +12,8 @@ fn a_misspelt_variable_gives_a_warning_without_its_value() {
     let (checked, refused) = (run("config check", 0), run("--compress-level 20", 2));
     node.serve();
     node.says(warning);
+    let mut health = node.site.tool(&format!("health --url {}", node.url()));
+    assert!(Run::of(health.env("EMBERKEEP_ULR", node.url())).err.contains("did you mean EMBERKEEP_URL?"));
     for text in [checked, refused, node.output()] {
         assert!(!text.contains(ADMIN_KEY) && !text.contains("SERVICE_PORT"), "{text}");
     }
@@ -52,6 +54,7 @@ fn a_primary_without_a_quorum_does_not_call_itself_a_replica() {
 fn missing_parents_of_the_data_directory_are_created() {
     let site = Site::new();
     let primary = site.start("a/b/cache", &[]);
+    primary.says("is not mounted");
     let replica = site.start("c/d/cache", &["--replica-of", &primary.url()]);
     assert!(primary.data_dir.join("wal").is_dir() && replica.data_dir.join("wal").is_dir());
     assert_eq!(site.start("e/f/cache", &["--memory-only"]).request("POST", "/save", b"").status, 200);
