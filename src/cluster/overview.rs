@@ -3,7 +3,7 @@
 //! Roles and states come from the same reports as the verdict, so the two agree. The figures and the read replicas come from the
 //! nodes themselves. They are asked at the same time, except for those that are known to be silent.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::OnceLock};
 
 use emberkeep_client::Address;
 use futures_util::future::{BoxFuture, join_all};
@@ -35,7 +35,7 @@ const UNKNOWN: &str = "unknown";
 /// no `cluster`, and lists only itself.
 pub(crate) async fn overview(node: &Node, cluster: Option<&Cluster>, own: Address) -> Overview {
     tokio::time::timeout(REPORT_MAX, node.topology().until_surveyed()).await.ok();
-    let listing = Listing { node, cluster, own };
+    let listing = Listing { node, cluster, own, has_met_itself: OnceLock::new() };
     let (verdict, known) = (node.monitor().verdict(), listing.known_sets());
     let sets = join_all(known.into_iter().map(|set| listing.complete_set(set))).await;
     Overview {
@@ -52,6 +52,8 @@ struct Listing<'a> {
     node: &'a Node,
     cluster: Option<&'a Cluster>,
     own: Address,
+    /// Set when the address of a listed read replica has led to this node.
+    has_met_itself: OnceLock<()>,
 }
 
 impl Listing<'_> {
@@ -130,6 +132,7 @@ impl Listing<'_> {
     async fn complete_set(&self, set: SetRows) -> SetRows {
         let found = join_all(set.nodes.into_iter().map(|row| self.complete(row, 0))).await;
         let mut nodes = Vec::from_iter(found.into_iter().flatten());
+        self.drop_own_alias(&mut nodes);
         // Shorter names come first, so that `node2` precedes `node10`.
         nodes.sort_by_cached_key(|NodeRow { role, name, url, .. }| {
             (role.as_deref() == Some(READ_REPLICA), name.as_ref().map(String::len), name.clone(), url.clone())
@@ -138,6 +141,19 @@ impl Listing<'_> {
         let mut urls = BTreeSet::new();
         nodes.retain(|row| urls.insert(row.url.clone()) || row.is_own);
         SetRows { nodes, ..set }
+    }
+
+    /// The primary lists this read replica too, perhaps at an address that does not lead here.
+    fn drop_own_alias(&self, rows: &mut Vec<NodeRow>) {
+        let is_listed =
+            rows.iter().any(|row| row.is_own && row.state == "following") && self.is_read_replica();
+        let port = format!(":{}", self.own.port());
+        let alias = rows.iter().position(|row| {
+            row.role.as_deref() == Some(READ_REPLICA) && row.state == SILENT && row.url.ends_with(&port)
+        });
+        if let Some(alias) = alias.filter(|_| is_listed && self.has_met_itself.get().is_none()) {
+            rows.remove(alias);
+        }
     }
 
     /// The row with the report of its node, and the rows of that node's read replicas.
@@ -155,13 +171,11 @@ impl Listing<'_> {
                 }
                 None => Ok(NodeReport::of(self.node)),
             };
-            // The primary lists this read replica too, perhaps at an address that does not lead here.
-            let is_own = match &report {
-                Ok(report) => report.run_id == self.node.run_id(),
-                Err(_) => self.is_read_replica() && address.port() == self.own.port(),
-            };
             let report = match report {
-                _ if is_own && depth > 0 => return vec![],
+                Ok(report) if depth > 0 && report.run_id == self.node.run_id() => {
+                    self.has_met_itself.get_or_init(|| ());
+                    return vec![];
+                }
                 Ok(report) => report,
                 Err(why) => return vec![without_report(row, why)],
             };
@@ -205,7 +219,7 @@ fn read_replicas(report: &NodeReport, host: &str) -> Vec<NodeRow> {
         Some(NodeRow {
             url: Address::named(name, host).ok()?.to_string(),
             role: Some(READ_REPLICA.to_owned()),
-            state: "following".to_owned(),
+            state: UNKNOWN.to_owned(),
             lag_ms: *lag_ms,
             ..NodeRow::default()
         })
@@ -228,7 +242,7 @@ fn role(is_primary: bool, votes: bool) -> String {
 
 /// The judgement of the set takes precedence, because a deposed primary may not know of its successor.
 fn with_report(row: NodeRow, report: NodeReport) -> NodeRow {
-    let is_judged = row.state != UNKNOWN && row.role.as_deref() != Some(READ_REPLICA);
+    let is_judged = row.state != UNKNOWN;
     NodeRow {
         name: row.name.or(report.name),
         zone: row.zone.or(report.zone),
@@ -241,7 +255,12 @@ fn with_report(row: NodeRow, report: NodeReport) -> NodeRow {
 
 fn without_report(row: NodeRow, why: String) -> NodeRow {
     match row.state == UNKNOWN {
-        true => NodeRow { role: None, state: SILENT.to_owned(), problem: Some(why), ..row },
+        true => NodeRow {
+            role: row.role.filter(|role| role == READ_REPLICA),
+            state: SILENT.to_owned(),
+            problem: Some(why),
+            ..row
+        },
         false => NodeRow { problem: row.problem.or(Some(format!("its figures are missing: {why}"))), ..row },
     }
 }

@@ -27,6 +27,8 @@ use crate::{
 
 /// How long one node may take for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// With more links, all are dropped and made anew, because most then lead to nodes that are gone.
+const LINKS_MAX: usize = 4096;
 /// The most nodes that are asked for one answer.
 const ASKED_MAX: usize = 10;
 /// How long a node may take for its status. Less than [`ANSWER_MAX`], because an answer waits for it.
@@ -76,6 +78,9 @@ impl Transport for Links {
         let route =
             of.map_or_else(|| "/v1/cluster/link".to_owned(), |of| format!("/v1/cluster/link?of={of}"));
         let mut links = self.links.lock();
+        if links.len() > LINKS_MAX {
+            links.clear();
+        }
         let link = links.entry((to.to_string(), route.clone()));
         let link = link.or_insert_with(|| Link::new(to.clone(), route, self.key.clone())).clone();
         Box::pin(async move {

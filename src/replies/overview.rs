@@ -35,7 +35,7 @@ pub(crate) struct NodeRow {
     /// This is the node that answers.
     #[serde(rename = "self")]
     pub is_own: bool,
-    /// `primary`, `replica`, `remote member` or `read replica`. A silent node has no role.
+    /// `primary`, `replica`, `remote member` or `read replica`. A silent member has no role.
     pub role: Option<String>,
     pub zone: Option<String>,
     pub state: String,

@@ -2,7 +2,7 @@
 
 use std::{sync::mpsc, thread, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::{Address, Connection};
 use hyper::Method;
 
 use super::{
@@ -17,7 +17,7 @@ use crate::{
         finding::{Finding, Severity},
     },
     replies::{
-        node::AnyVerdict,
+        node::{AnyVerdict, Health},
         overview::{NodeRow, Overview, SetRows, Totals},
     },
 };
@@ -40,8 +40,7 @@ pub(crate) fn status(node: &Address, as_json: bool) -> Result<(String, Severity)
 
 fn fetch(node: &Address, as_json: bool) -> Result<(String, Severity)> {
     let reply = match ask(node, Method::GET, "/cluster/overview", None) {
-        // Release 0.2.0 lacks the route. Any other refusal repeats itself.
-        Err(error) if error.code() != Code::Io => {
+        Err(error) if error.code() != Code::Io && predates_overview(node) => {
             let verdict = ask_status(node)?.verdict;
             say(format_args!("{node} has no overview, so this is its `cluster status`"));
             return Ok((cluster::status(node, as_json)?.0, severity(verdict.as_ref())));
@@ -51,6 +50,14 @@ fn fetch(node: &Address, as_json: bool) -> Result<(String, Severity)> {
     let overview: Overview = read(node, reply.clone())?;
     let text = if as_json { format!("{reply:#}\n") } else { describe(&overview, node) };
     Ok((text, severity(overview.verdict.as_ref())))
+}
+
+/// Sends no key, so a wrong one counts as only one guess.
+fn predates_overview(node: &Address) -> bool {
+    let reply =
+        Connection::to(node, ANSWER_MAX).and_then(|mut open| open.request("GET", "/health", &[], b""));
+    let health = reply.ok().and_then(|reply| serde_json::from_slice::<Health>(&reply.body).ok());
+    health.is_some_and(|health| ["0.1.", "0.2."].iter().any(|old| health.version.starts_with(old)))
 }
 
 fn severity(verdict: Option<&AnyVerdict>) -> Severity {
@@ -71,8 +78,13 @@ fn describe(overview: &Overview, node: &Address) -> String {
         out.extend(details.iter().flatten().map(|line| format!("  {line}\n")));
     }
     out += &format!("\n{}\n\n{}", totals(&overview.totals), table(&overview.sets));
+    // All nodes without `--node-id` have the same name.
     let problem = |row: &NodeRow| {
-        Some(format!("{}: {}\n", row.name.as_ref().unwrap_or(&row.url), row.problem.as_ref()?))
+        Some(format!(
+            "{}: {}\n",
+            row.name.as_ref().filter(|name| *name != "local").unwrap_or(&row.url),
+            row.problem.as_ref()?
+        ))
     };
     let mut notes = String::from_iter(overview.sets.iter().flat_map(|set| &set.nodes).filter_map(problem));
     notes.extend(overview.operations.iter().map(|running| format!("operation: {running}\n")));

@@ -87,6 +87,10 @@ fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
     let printed: Value = serde_json::from_str(&primary.run("status --json").out).unwrap();
     assert_eq!(printed["totals"]["keys"], 1);
 
+    third.signal("STOP");
+    until_status(&primary, 0, "nodes up: 2 of");
+    third.signal("CONT");
+
     primary.kill();
     until_column(&second, "state", &["silent", "connecting", "following"]);
     until_status(&second, 1, "Old data");

@@ -56,31 +56,44 @@ async function poll() {
   // Before the others: a wrong key should count as one guess, not as five.
   const stats = await read('v1/stats');
   const [overview, durability, history, hot, slow] = await Promise.all([
-    read('cluster/overview'), read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
+    read('cluster/overview').catch(unlessMissing), read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
   ]);
   return { health, stats, overview, durability, history, hot, slow };
 }
 
+/** During an upgrade, a load balancer may lead to a node of release 0.2.0, which has no overview. */
+function unlessMissing(error) {
+  if (error.status !== 404) throw error;
+  return null;
+}
+
 function show({ health, stats, overview, durability, history, hot, slow }) {
   const isMember = stats.server.acks !== null;
-  const facts = { verdict: overview.verdict, durability, isMember, lost: isMember ? [] : lost(stats.replication), here: location.origin };
+  const facts = { verdict: (overview ?? health).verdict, durability, isMember, lost: isMember ? [] : lost(stats.replication), here: location.origin };
   showVerdict(judge(facts));
   at('unlock').hidden = true;
   at('forget').hidden = !hasSecret();
-  at('rest').hidden = at('totals').hidden = at('nodes').hidden = false;
+  at('rest').hidden = false;
   say(at('name'), health.node_id);
   say(at('server'), `version ${health.version}, up for ${span(health.uptime_seconds * 1000)}`);
   showFacts(facts);
-  showTotals(overview.totals);
-  showOperations(overview.operations);
-  showNodes(overview);
-  showScope(overview);
+  showOverview(overview);
   showHistory(history, stats.entries.max_bytes, Boolean(stats.tier));
-  showSizing(stats.prediction, stats.entries, overview.autoscale);
+  showSizing(stats.prediction, stats.entries, overview?.autoscale);
   showHot(hot);
   showSlow(slow);
   showTier(stats.tier);
-  showItems(stats.entries, overview.sets.length > 1, stats.server.key_prefix ?? '');
+  showItems(stats.entries, overview?.sets.length > 1, stats.server.key_prefix ?? '');
+}
+
+/** Without an overview its sections are hidden, because old roles and states could contradict the verdict. */
+function showOverview(overview) {
+  at('totals').hidden = at('nodes').hidden = !overview;
+  showOperations(overview?.operations ?? []);
+  if (!overview) return;
+  showTotals(overview.totals);
+  showNodes(overview);
+  showScope(overview);
 }
 
 async function slowRequests() {
@@ -111,8 +124,7 @@ function showFailure(error) {
     showVerdict([{ level: 'warn', sentence: 'The server returns an error.', next: `${error.message}. ${since}` }]);
   }
   hideFacts();
-  // Their roles and states would contradict the verdict.
-  at('totals').hidden = at('operations').hidden = at('nodes').hidden = true;
+  showOverview(null);
 }
 
 function askForKey() {

@@ -60,25 +60,36 @@ impl Finding {
 
     /// Rewords a finding of another node, which is called `reporter` here. `origin` says where the finding applies.
     pub fn relayed(&self, reporter: &str, origin: &str) -> Finding {
-        let (sentence, end) = (self.sentence_about(reporter), format!(" ({origin})."));
+        let (finding, end) = (self.about(reporter), format!(" ({origin})."));
         // A chain of read replicas relays a finding several times.
-        let sentence = sentence.trim_end_matches(&end).trim_end_matches('.').to_owned() + &end;
-        Finding { sentence, ..self.clone() }
+        let sentence = finding.sentence.trim_end_matches(&end).trim_end_matches('.').to_owned() + &end;
+        Finding { sentence, ..finding }
     }
 
     /// The finding of another node without its judgement, as the reason of a finding here.
     pub fn cause(&self, reporter: &str) -> String {
-        let sentence = self.sentence_about(reporter);
-        match (sentence.trim_end_matches('.').split_once(": "), &self.reason) {
+        let Finding { sentence, reason, .. } = self.about(reporter);
+        match (sentence.trim_end_matches('.').split_once(": "), reason) {
             (Some((_, cause)), Some(reason)) => format!("{cause}; {reason}"),
             (Some((_, cause)), None) => cause.to_owned(),
-            (None, Some(reason)) => reason.clone(),
+            (None, Some(reason)) => reason,
             (None, None) => sentence.clone(),
         }
     }
 
-    fn sentence_about(&self, reporter: &str) -> String {
-        self.sentence.replace("this server", reporter).replace("this node", reporter)
+    /// Calls the node that has made this finding `reporter`.
+    pub fn about(&self, reporter: &str) -> Finding {
+        let reword = |text: &String| {
+            ["this server", "this node", "this member"]
+                .iter()
+                .fold(text.clone(), |text, own| text.replace(own, reporter))
+        };
+        Finding {
+            sentence: reword(&self.sentence),
+            reason: self.reason.as_ref().map(reword),
+            next: self.next.as_ref().map(reword),
+            ..self.clone()
+        }
     }
 
     /// Addresses the command to another node. Without its address, the command and the clause that introduces it are dropped.

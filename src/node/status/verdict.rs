@@ -210,7 +210,7 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
     let Some(state) = state else {
         return Some(Finding::new(Warn, format!("The state of replica set {number} is not known yet.")));
     };
-    let worst = state.worst_finding()?.clone().run_at(state.primary.as_ref());
+    let worst = state.worst_finding()?.about(reporter(state)).run_at(state.primary.as_ref());
     let sentence = match worst.level {
         _ if state.is_silent => format!("Some keys are unavailable: replica set {number} does not answer."),
         _ if !state.reads => format!("Some keys are unavailable: replica set {number} serves none."),
