@@ -82,6 +82,8 @@ step_lock() {
 
 step_layers() { .ci/layers; }
 
+step_links() { .ci/links; }
+
 step_features() { .ci/features; }
 
 step_dependencies() {
@@ -273,6 +275,14 @@ step_manual() {
   "${with_s3[@]}" tests/e2e/manual.py "$server"
 }
 
+# Runs the tutorial, and the guide to sessions, locks and counters. They use the default ports.
+step_tutorial() {
+  need_namespaces "the tutorial"
+  prepare tutorial
+  "${isolated[@]}" bash -euc 'ip link set lo up; "$@"; exit' tutorial \
+    tests/e2e/examples.py "$server" docs/tutorial.md docs/sessions-locks-counters.md
+}
+
 # Races of the engine's threads, under a scheduler that explores interleavings.
 step_shuttle() {
   # A directory of its own, or this build would lock out the steps beside it.
@@ -347,6 +357,7 @@ step_conventions() {
   conda_tools grpcurl
   python_tools openapi
   PATH=$PATH:$tools/openapi/bin tests/e2e/conventions.py "$server"
+  "$tools/openapi/bin/python" -B tests/e2e/generated_client.py "$server"
 }
 
 # The fuzz targets on their corpus. `.ci/deep fuzz` searches for new inputs.

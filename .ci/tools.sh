@@ -28,11 +28,13 @@ declare -A packages_of=(
   [syscalls]='strace:strace'
   [tls]='curl:curl openssl:openssl redis-cli:redis-tools python3-redis'
   [trace]='curl:curl zstd:zstd'
+  [tutorial]='curl:curl ip:iproute2 redis-cli:redis-tools python3:python3'
 )
 
 # The packages of conda-forge, by the directory that they are installed in.
 declare -A conda_packages_of=(
   [actionlint]='actionlint=1.7.12'
+  [control_plane]='kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16'
   [deny]='cargo-deny=0.19.0'
   [grpcurl]='grpcurl=1.9.3'
   [macos]='rust=1.96.0 rust-std-aarch64-apple-darwin=1.96.0 zig=0.15.2'
@@ -41,9 +43,18 @@ declare -A conda_packages_of=(
   [valkey9]='valkey-server=9.1.0'
 )
 
+# Debian systems in directories of their own, as arguments of mmdebstrap. They leave the packages of this machine alone.
+declare -A debian_roots_of=(
+  [cross]='--variant=extract --architectures=amd64,arm64 --include=rustc-web,libstd-rust-web-dev:arm64 bookworm'
+  [guest]='--variant=apt --include=systemd-sysv,dbus,linux-image-cloud-amd64,tiny-initramfs,adduser,curl,redis-server
+    --include=docker.io,docker-cli,docker-buildx,docker-compose trixie'
+  [image_base]='--variant=apt --include=redis-tools,ca-certificates --chrooted-customize-hook="userdel redis" bookworm'
+  [qemu]='--variant=extract --include=qemu-system-x86 bookworm'
+)
+
 # The packages of PyPI, by their virtual environment.
 declare -A python_packages_of=(
-  [openapi]='schemathesis==4.32.5'
+  [openapi]='schemathesis==4.32.5 openapi-python-client==0.29.1'
   [python]='ruff==0.14.0 mypy==1.18.2'
 )
 
@@ -73,6 +84,17 @@ from_conda() { xargs micromamba create --quiet --yes --prefix "$1" --override-ch
 from_pypi() {
   python3 -m venv "$1"
   xargs "$1/bin/pip" install --quiet --disable-pip-version-check <<<"$2"
+}
+
+from_debian() {
+  # The mounts of an interrupted installation end with this namespace, so the directory is safe to delete.
+  xargs unshare --mount mmdebstrap --quiet --dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/locale/*' <<<"$2 '$1'"
+}
+
+# debian_root <name>: installs this system in $tools/<name>.
+debian_root() {
+  .ci/install mmdebstrap:mmdebstrap
+  install_once "$1" "${debian_roots_of[$1]}" from_debian
 }
 
 # conda_tools <name>: puts these packages of conda-forge on the PATH.
