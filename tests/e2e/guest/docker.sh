@@ -9,11 +9,12 @@ print_logs() {
   journalctl --unit docker --lines 10
 }
 
-# Under emulation, a health check every five seconds in each container would take the whole processor.
-slow_health_checks() {
+# Under emulation, frequent health checks would take the whole processor, and the default timeout causes constant elections.
+slow_timers() {
+  local name common='image: emberkeep, healthcheck: { interval: 2m, timeout: 1m, start_period: 10m, start_interval: 15s }'
   echo services:
-  printf '  %s: { image: emberkeep, healthcheck: { interval: 2m, timeout: 1m, start_period: 10m, start_interval: 15s } }\n' \
-    server replica node{1..6}
+  for name in server replica; do echo "  $name: { $common }"; done
+  for name in node{1..3}; do echo "  $name: { $common, environment: { EMBERKEEP_ELECTION_TIMEOUT: 15s } }"; done
 }
 
 build_images() {
@@ -71,7 +72,7 @@ first_boot() {
   docker run --rm -v cache:/data emberkeep wal verify --data-dir /data
 
   say "the replica of compose.yaml follows, and the data outlives the containers"
-  slow_health_checks >compose.override.yaml
+  slow_timers >compose.override.yaml
   docker compose up --wait
   curl -fsS -X PUT -d hello localhost:8080/v1/keys/greeting
   docker compose down
