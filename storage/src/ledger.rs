@@ -42,7 +42,7 @@ use std::{
 };
 
 use self::spares::Spares;
-pub use crate::format::ledger::{Entry, EntryRef, Place};
+pub use crate::format::ledger::{Entry, EntryRef, LONG_WRITE_BYTES, Place};
 use crate::{
     error::{Error, ErrorKind, Result},
     format::{
@@ -65,9 +65,7 @@ use crate::{
 /// Length of a segment. A longer record gets a segment of its own.
 const SEGMENT_BYTES: u64 = 16 << 20;
 /// The bytes of other writes that may share a record with a long one.
-const RECORD_SLACK_BYTES: u64 = 4 << 20;
-/// A longer write may not fit into a segment, and needs a [reserve](Ledger::reserve).
-pub const LONG_WRITE_BYTES: u64 = SEGMENT_BYTES - RECORD_SLACK_BYTES;
+const RECORD_SLACK_BYTES: u64 = SEGMENT_BYTES - LONG_WRITE_BYTES;
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
 const FILES_MIN: usize = 5;
 /// With this much free space, the segments of earlier starts do not reduce the reserve.

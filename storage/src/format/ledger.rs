@@ -56,6 +56,8 @@ pub const LEDGER_HEADER_LEN: usize = 40;
 pub const RECORD_ALIGN: usize = 8;
 /// The longest entry.
 pub const ENTRY_LEN_MAX: usize = 1 << 30;
+/// A longer write may not fit into a segment, so followers reserve a file for it.
+pub const LONG_WRITE_BYTES: u64 = 12 << 20;
 /// The longest content of the state.
 pub const STATE_LEN_MAX: usize = 1 << 20;
 

@@ -9,7 +9,7 @@ use super::disk_gauges::UNLIMITED;
 use crate::{
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
-    ledger::LONG_WRITE_BYTES,
+    format::ledger::LONG_WRITE_BYTES,
     wal::staging::Urgency,
 };
 
