@@ -512,13 +512,16 @@ fn open(
 ) -> Result<(Node, Option<Start>)> {
     let settings = &config.server;
     let components = Components::os().map_err(Error::from_engine)?;
-    // The engine creates the directory itself. Like Redis, `redis-server` refuses a `dir` that does not exist.
+    // The engine creates only the directory itself. A missing parent of an absolute path may be a volume that is not mounted, and
+    // `redis-server` refuses any missing `dir`, as Redis does.
     let (dir, parent) = (&settings.engine.data_dir, crate::tool::dir_of(&settings.engine.data_dir));
-    if settings.engine.fsync != Fsync::Off && config.redis_server.is_none() && !parent.exists() {
+    if settings.engine.fsync != Fsync::Off
+        && config.redis_server.is_none()
+        && dir.is_relative()
+        && !parent.exists()
+    {
         let failed = |e| format!("cannot create the data directory dir={}: {e}", dir.display());
         create_dirs(&*components.vfs, parent).map_err(|e| Error::new(Code::Io, failed(e)))?;
-        let what = "the parent of the data directory was missing, and has been created";
-        tracing::warn!(dir = %parent.display(), "{what}: stop the server if its volume is not mounted");
     }
     let (opening, seat) = match opening {
         Some(opening) => (opening, None),

@@ -51,11 +51,11 @@ fn a_primary_without_a_quorum_does_not_call_itself_a_replica() {
 }
 
 #[test]
-fn missing_parents_of_the_data_directory_are_created() {
+fn missing_parents_of_a_relative_data_directory_are_created() {
     let site = Site::new();
-    let primary = site.start("a/b/cache", &[]);
-    primary.says("is not mounted");
-    let replica = site.start("c/d/cache", &["--replica-of", &primary.url()]);
-    assert!(primary.data_dir.join("wal").is_dir() && replica.data_dir.join("wal").is_dir());
+    let mut node = site.node("cache", &[]);
+    node.data_dir = "a/b/cache".into();
+    node.serve();
+    assert!(site.path("a/b/cache/wal").is_dir());
     assert_eq!(site.start("e/f/cache", &["--memory-only"]).request("POST", "/save", b"").status, 200);
 }

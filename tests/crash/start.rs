@@ -138,10 +138,8 @@ fn a_file_in_the_place_of_the_directory_is_refused_and_not_touched() {
 }
 
 #[test]
-fn a_directory_whose_parent_cannot_be_created_is_refused() {
-    let site = Site::new();
-    std::os::unix::fs::symlink("missing", site.path("link")).unwrap();
-    site.node("link/no/data", &[]).refused().is(5, &["cannot create", "link/no/data"]);
+fn an_absolute_directory_without_a_parent_is_refused() {
+    Site::new().node("no/data", &[]).refused().is(5, &["cannot create", "no/data"]);
 }
 
 #[test]
