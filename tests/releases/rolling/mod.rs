@@ -9,6 +9,7 @@
 
 mod deployment;
 mod elements;
+mod format4;
 mod jobs;
 mod together;
 

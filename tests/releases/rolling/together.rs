@@ -13,11 +13,12 @@ use serde_json::Value;
 
 use super::{
     deployment::{Deployment, PATIENCE, SLOTS, keep_default_election_timeout, members},
+    format4::{self, Guest},
     jobs::Jobs,
     release,
 };
 use crate::support::{
-    Cluster, Node, budget,
+    Cluster, Endpoint, Node, budget,
     endpoint::ALL,
     faults::FAULTS,
     process::binary,
@@ -39,7 +40,8 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     let announce = |phase| println!("== {phase}, after {:.0?}", begun.elapsed());
     let mut cluster = Deployment::start(2, &release());
     cluster.pause_between_writes(LONG_PAUSE);
-    cluster.fill(number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160));
+    let megabytes = number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160);
+    cluster.fill(megabytes);
 
     announce("the upgrade, users, the tier and zones");
     cluster.pause_between_writes(PAUSE);
@@ -54,18 +56,20 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
         cluster.check_features();
     }
     cluster.pause_between_writes(LONG_PAUSE);
+    format4::turn_on(&cluster.endpoints(), megabytes);
     let mut parked = jobs.parked();
     jobs.finish([].into());
 
     announce("the faults");
     let jobs = Jobs::start(&cluster.nodes, "faults", USER);
-    cluster.suffer(&jobs);
+    let guests = cluster.suffer(&jobs);
 
     announce("a third set");
     cluster.pause_between_writes(PAUSE);
     cluster.add_set();
     jobs.wait_for_progress();
     cluster.check_features();
+    cluster.check_format4(&guests);
     cluster.verify();
 
     announce("the backup");
@@ -78,6 +82,7 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     cluster.restore();
     Jobs::start(&cluster.nodes, "restored", USER).finish(parked);
     cluster.check_features();
+    cluster.check_format4(&guests);
     cluster.verify();
     announce("done");
 }
@@ -89,7 +94,7 @@ fn feature_flags(node: usize) -> [String; 3] {
 impl Deployment {
     fn upgrade(&mut self) {
         (0..6).for_each(|node| self.restart(node, binary()));
-        self.operate("upgrade --to 3");
+        self.operate("upgrade --to 4");
     }
 
     fn turn_on_features(&mut self, binary: &Path) {
@@ -121,18 +126,41 @@ impl Deployment {
         }
     }
 
-    fn suffer(&mut self, jobs: &Jobs) {
-        let mut random = Random::new(seed());
+    fn endpoints(&self) -> Vec<Endpoint> {
+        self.nodes.iter().map(|node| node.at).collect()
+    }
+
+    /// There is one guest for each round of faults.
+    fn check_format4(&self, guests: &[Guest]) {
+        let nodes = self.endpoints();
+        format4::check_settings(&nodes);
+        format4::expect_large(&nodes, guests.len() - 1);
+        guests.iter().for_each(|guest| guest.expect_refusals(&nodes));
+    }
+
+    /// Each fault meets full sets, a large write and a revocation. Returns the revoked guests.
+    fn suffer(&mut self, jobs: &Jobs) -> Vec<Guest> {
+        let (mut random, mut guests, nodes) = (Random::new(seed()), Vec::new(), self.endpoints());
         let end = Instant::now() + Duration::from_secs(number("EMBERKEEP_TOGETHER_SECONDS").unwrap_or(0));
         for round in (0..).take_while(|round| *round < FAULTS.len() || Instant::now() < end) {
             let (fault, node) = (FAULTS[round % FAULTS.len()], random.within(0..6) as usize);
             println!("{round}: {fault:?} on node{node}");
-            fault.inject(&mut self.nodes, node, &mut random);
+            format4::evict(&nodes, round);
+            let guest = Guest::invite(&nodes, round);
+            std::thread::scope(|scope| {
+                scope.spawn(|| format4::write_large(&nodes, round));
+                scope.spawn(|| guest.revoke(&nodes));
+                fault.inject(&mut self.nodes, node, &mut random);
+            });
             let begun = Instant::now();
             self.wait_until_whole();
             println!("whole after {:.1?}", begun.elapsed());
             jobs.wait_for_progress();
+            format4::expect_large(&nodes, round);
+            guest.expect_refusals(&nodes);
+            guests.push(guest);
         }
+        guests
     }
 
     /// A write at `ALL` comes first, because a verdict may be ten seconds old. The lead returns to its zone only after a minute,
