@@ -10,7 +10,7 @@ use super::{
 };
 use crate::support::{Node, ReplyExt, client::Reply, endpoint::Http, wait::wait_for, wire::Client};
 
-const RELEASES: &[&str] = &["84258ad", "23ada547", "0.2.0", "3ec12258"];
+const RELEASES: &[&str] = &["84258ad", "23ada547", "0.2.0", "3ec12258", "0.3.0"];
 /// The time of a node trails that of its primary by the delay of a message, which is far less than this.
 const SKEW_MS_MAX: u64 = 60_000;
 

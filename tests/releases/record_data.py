@@ -36,6 +36,7 @@ TIMEOUT = 60
 # The tier fixture has this many bytes of long strings in addition to the usual contents.
 MAX_RESIDENT = 3 << 20
 COLD_VALUE_KIB = 64
+KEY_RULES = {"never-evict": "log:,snapshot:", "max-value-size": "32mb", "max-key-size": "8kb"}
 # By type: how element number {n} is added, and how all elements are read.
 TYPES = {
     "list": ("RPUSH {key} {element}", "LRANGE {key} 0 -1"),
@@ -240,6 +241,7 @@ class Fixture(ExitStack):
         self.put(node, prefix + b"empty", b"")
         self.put(node, prefix + b"\x00\xff\r\n", b"\xfe\x00\r\n", "application/x-custom; v=2")
         self.put(node, prefix + b"compressed", b"ember " * 180, "text/plain", DEADLINE)
+        self.put(node, prefix + b"k" * 5000, b"of a long key")
         self.put(node, b"overwritten", prefix)
 
     def redis(self, node: Node, db: int, command: str) -> Any:
@@ -306,6 +308,11 @@ class Fixture(ExitStack):
             self.redis(node, 0, command)
         self.typed[5, f"{tag}:new".encode()] = "list"
 
+    def write_long(self, node: Node) -> None:
+        """A value above the default limit."""
+        self.put(node, b"long", b"ember " * (3 << 20))
+        self.typed[0, b"long"] = "string"
+
     def load_library(self, node: Node, name: str) -> None:
         node.redis(f"FUNCTION LOAD '{LIBRARY.replace('NAME', name)}'")
         self.expect_reply(node, f"FCALL_RO {name} 0")
@@ -339,6 +346,9 @@ class Fixture(ExitStack):
         self.api_keys[name] = json.loads(reply)["key"]
 
     def fill_snapshot(self, node: Node, *, databases: bool = True) -> None:
+        for setting, value in KEY_RULES.items():
+            node.redis(f"CONFIG SET {setting} {value}")
+            self.expect_reply(node, f"CONFIG GET {setting}")
         self.write(node, "snapshot")
         self.write_typed(node, "snapshot", databases=databases)
         if databases:
@@ -407,6 +417,7 @@ def killed(fixture: Fixture) -> None:
     node.redis(f"IMPORT COMPLETE {status['import']['id']}")
     fixture.expect_reply(node, "IMPORT STATUS")
     fixture.fill_snapshot(node)
+    fixture.write_long(node)
     fixture.fill_log(node)
 
 

@@ -29,6 +29,9 @@ def command_line(binary: Path, command: list[str]) -> Iterator[str]:
     text = help_of(binary, command)
     yield " ".join(["command", *command, *flags_in(text)])
     listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    if not command and not listed:
+        # Since 0.3.0, the main help groups the commands by task.
+        listed = text.partition("\nRun a server:\n")[2].partition("\nOptions:\n")[0]
     for name in re.findall(r"^  (\S+)", listed, re.MULTILINE):
         if name != "help":
             yield from command_line(binary, [*command, name])
