@@ -131,6 +131,11 @@ impl Facts {
                 .next("Free some space. Reads work, and deletes while their reserve lasts."),
             Cause::Outage if answering < needed => {
                 let answer = if answering == 1 { "answers" } else { "answer" };
+                // The problem of a member that answers may name the remedy.
+                let why = match is_troubled {
+                    true => trouble.why.clone(),
+                    false => self.silent_members(assessment) + self.rescue(answering),
+                };
                 let refused = Finding::new(
                     Bad,
                     format!(
@@ -138,7 +143,7 @@ impl Facts {
                         self.voting_word()
                     ),
                 )
-                .because(self.silent_members(assessment) + self.rescue(answering));
+                .because(why);
                 let next = format!("{needed} nodes are needed. Start the silent ones, or check the network.");
                 match self.zone_without_quorum() {
                     Some(zone) => refused
