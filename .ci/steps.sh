@@ -191,7 +191,7 @@ step_full() {
     unshare --mount .ci/small-disk "$kind" true || skip "full disks: $kind cannot be mounted"
     some_tests unshare --mount .ci/small-disk "$kind" "${server_tests[@]}" full:: -- --ignored --nocapture
   done
-  some_tests unshare --mount "${server_tests[@]}" operations::disks:: -- --ignored --nocapture
+  some_tests unshare --mount "${server_tests[@]}" operations::disks:: -- --ignored --nocapture --skip before_a_long_write
   some_tests unshare --mount "${server_tests[@]}" operations::moves:: -- --ignored --nocapture
 }
 

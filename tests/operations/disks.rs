@@ -227,7 +227,7 @@ fn fills_both_followers_before_a_long_write(is_first: bool) {
 }
 
 #[test]
-#[ignore = "needs file systems of its own: .ci/run full"]
+#[ignore = "needs file systems of its own: .ci/deep large_values"]
 fn other_files_that_fill_both_followers_before_a_long_write_stop_only_producers() {
     [true, false].into_iter().for_each(fills_both_followers_before_a_long_write);
 }
