@@ -100,6 +100,13 @@ impl PeerHandlers {
         self.consensus.disk().and(self.data.disk(!self.consensus.is_backlog_at_limit()))
     }
 
+    /// Asks the ledger to reserve disk space for a long write, unless the next snapshot needs that space.
+    pub(super) fn reserve(&self, bytes: u64) {
+        if self.node.engine().can_spare(bytes) {
+            self.consensus.reserve(bytes);
+        }
+    }
+
     pub(super) fn layout(&self) -> Layout {
         Layout::of(self.node.topology(), &self.consensus, &self.links.reports)
     }
@@ -273,10 +280,8 @@ impl Respond for PeerHandlers {
                 }
                 STATUS => return Ok(self.own_status().to_string().into_bytes()),
                 REPORT => {
-                    if let Ok(bytes) = request.try_get_u64_le()
-                        && self.node.engine().can_spare(bytes)
-                    {
-                        self.consensus.reserve(bytes);
+                    if let Ok(bytes) = request.try_get_u64_le() {
+                        self.reserve(bytes);
                     }
                     return serde_json::to_vec(&self.report()).map_err(|error| error.to_string());
                 }

@@ -50,8 +50,8 @@ use crate::{
         checksum::Salt,
         file_name::{self, SET_DIR, SET_STATES},
         ledger::{
-            ENTRY_LEN_MAX, LEDGER_HEADER_LEN, LedgerHeader, RECORD_ALIGN, RecordHeader, STATE_LEN_MAX, State,
-            borrowed_record_len, decode_record, encode_borrowed_record,
+            ENTRY_LEN_MAX, LEDGER_HEADER_LEN, LedgerHeader, RECORD_ALIGN, RECORD_SLACK_BYTES, RecordHeader,
+            STATE_LEN_MAX, State, borrowed_record_len, decode_record, encode_borrowed_record, reserve_len,
         },
     },
     halt::Halt,
@@ -64,8 +64,6 @@ use crate::{
 
 /// Length of a segment. A longer record gets a segment of its own.
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// The bytes of other writes that may share a record with a long one.
-const RECORD_SLACK_BYTES: u64 = SEGMENT_BYTES - LONG_WRITE_BYTES;
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
 const FILES_MIN: usize = 5;
 /// With this much free space, the segments of earlier starts do not reduce the reserve.
@@ -293,9 +291,7 @@ impl Ledger {
         if bytes <= self.reserved() {
             return Ok(());
         }
-        // Rounded up, so that a value that grows slowly does not wait each time.
-        let bytes = bytes.min(ENTRY_LEN_MAX as u64).next_multiple_of(RECORD_SLACK_BYTES);
-        self.spares.reserve_long(bytes + RECORD_SLACK_BYTES)
+        self.spares.reserve_long(reserve_len(bytes))
     }
 
     /// The longest write for which a file is [reserved](Self::reserve).

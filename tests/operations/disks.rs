@@ -185,24 +185,37 @@ fn other_files_that_fill_both_followers_during_large_writes_stop_only_producers(
     nodes.iter().for_each(|node| eventually(|| node.say("EXISTS 0 1 active") == ":2"));
 }
 
-/// Sends a write of 96 MiB while the primary cannot know that its followers are full, and expects deletes to continue.
-fn fills_both_followers_before_a_long_write(is_first: bool) {
+/// A set that takes the writes of [`queue_long_write`], and its primary.
+fn set_for_long_writes() -> (Cluster, usize) {
     let flags = [SEGMENTS, "--max-value-size=64MiB", "--election-timeout=10s", "--compress=none"];
     let nodes = Cluster::plan(&Site::new().with_disks(1500), &[3], &flags).start();
-    let (primary, value) = (nodes.primary(), noise(1, 48 << 20));
+    let primary = nodes.primary();
+    eventually(|| nodes[primary].say("CONFIG GET max-value-size").contains("67108864"));
+    (nodes, primary)
+}
+
+/// A client whose `EXEC` writes 96 MiB.
+fn queue_long_write(node: &Node) -> Client {
+    let (mut client, value) = (node.connect(), noise(1, 48 << 20));
+    client.say("MULTI");
+    client.run(&[&b"MSET"[..], b"a", &value, b"b", &value]);
+    client
+}
+
+/// The files of a log that have room for that write.
+fn long_files(node: &Node, log: &str) -> impl Iterator<Item = String> + use<> {
+    let files = std::fs::read_dir(node.data_dir.join(log)).unwrap().flatten();
+    let long = files.filter(|file| file.metadata().is_ok_and(|file| file.len() > 96 << 20));
+    long.map(|file| file.file_name().into_string().unwrap())
+}
+
+/// Sends a long write while the primary cannot know that its followers are full, and expects deletes to continue.
+fn fills_both_followers_before_a_long_write(is_first: bool) {
+    let (nodes, primary) = set_for_long_writes();
     let (at, followers) = (nodes[primary].at, [1, 2].map(|turn| &nodes[(primary + turn) % 3]));
-    let queued = || {
-        let mut client = at.connect();
-        client.say("MULTI");
-        client.run(&[&b"MSET"[..], b"a", &value, b"b", &value]);
-        client
-    };
-    let long_records = || {
-        let files = std::fs::read_dir(nodes[primary].data_dir.join("set")).unwrap().flatten();
-        let long = files.filter(|file| file.metadata().is_ok_and(|file| file.len() > 96 << 20));
-        BTreeSet::from_iter(long.map(|file| file.file_name()))
-    };
-    eventually(|| at.say("CONFIG GET max-value-size").contains("67108864"));
+    let queued = || queue_long_write(&nodes[primary]);
+    let long_records =
+        || BTreeSet::from_iter(long_files(&nodes[primary], "set").filter(|name| !name.contains("spare")));
     if !is_first {
         eventually(|| !queued().say("EXEC").is_error());
     }
@@ -230,6 +243,36 @@ fn fills_both_followers_before_a_long_write(is_first: bool) {
 #[ignore = "needs file systems of its own: .ci/deep large_values"]
 fn other_files_that_fill_both_followers_before_a_long_write_stop_only_producers() {
     [true, false].into_iter().for_each(fills_both_followers_before_a_long_write);
+}
+
+#[test]
+#[ignore = "needs file systems of its own: .ci/deep large_values"]
+fn other_files_that_fill_the_primary_of_a_bare_quorum_before_a_long_write_stop_only_producers() {
+    let (mut nodes, primary) = set_for_long_writes();
+    nodes[(primary + 1) % 3].kill();
+    let node = &nodes[primary];
+    assert_eq!(node.say("SET small 1"), "+OK");
+    // With a reserve on the follower and little data, only the primary's ledger lacks room.
+    eventually(|| !queue_long_write(node).say("EXEC").is_error());
+    assert_eq!(node.say("DEL a b"), ":2");
+    eventually(|| nodes[(primary + 2) % 3].say("EXISTS small a") == ":1");
+    node.disk().take(node.disk().free_bytes() as usize - (600 << 20));
+    let (mut client, before) = (queue_long_write(node), BTreeSet::from_iter(long_files(node, "wal")));
+    let reply = std::thread::scope(|scope| {
+        let producer = scope.spawn(|| client.say("EXEC"));
+        // The write-ahead log allocates its file shortly before the ledger does. `eventually` would miss that moment.
+        while long_files(node, "wal").all(|name| before.contains(&name)) && !producer.is_finished() {
+            std::thread::yield_now();
+        }
+        node.signal("STOP");
+        node.disk().take(node.disk().free_bytes() as usize - (16 << 20));
+        node.signal("CONT");
+        producer.join().unwrap()
+    });
+    println!("the long write: {reply}");
+    assert_eq!(node.say("DEL small"), ":1");
+    node.disk().free();
+    eventually(|| !queue_long_write(node).say("EXEC").is_error());
 }
 
 #[test]

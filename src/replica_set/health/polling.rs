@@ -8,7 +8,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::report::Report;
+use super::report::{Report, unspent};
 use crate::{
     node::skew::Skew,
     replica_set::{
@@ -35,6 +35,9 @@ pub(crate) async fn collect(handlers: Arc<PeerHandlers>) {
                 .filter_map(|answered| answered.report?.max_resident);
             handlers.node.engine().set_peers_resident(limits.min());
         }
+        if let Some(bytes) = handlers.node.engine().wanted_reserve() {
+            handlers.reserve(bytes);
+        }
         limit_to_quorum(&handlers);
         if withdrawn_at.elapsed() >= RESERVE_WANTED_FOR {
             withdrawn_at = Instant::now();
@@ -59,7 +62,8 @@ fn limit_to_quorum(handlers: &PeerHandlers) {
     handlers.node.engine().set_peers_capacity(capacity);
     let last_long = handlers.consensus.last_long();
     let reserve = handlers.links.reports.reserved_by(voters.len() / 2, able.clone(), last_long);
-    handlers.node.engine().set_peers_reserve(reserve);
+    let own = unspent(handlers.consensus.durable_entry().index, handlers.consensus.reserved(), last_long);
+    handlers.node.engine().set_peers_reserve(reserve.min(own));
     // This comes last, so that producers that were held for full followers are refused.
     handlers.data.apply_lag.note_applied(handlers.links.reports.applied_by(voters.len() / 2, able).map(Lsn));
 }

@@ -226,13 +226,10 @@ impl Reports {
         .filter(|frame| *frame != u64::MAX)
     }
 
-    /// The longest write for which `needed` of these members have reserved disk space. A report from before the entry
-    /// `last_long` does not count, because that entry may have used the reserve.
+    /// The longest write for which `needed` of these members have an [`unspent`] reserve.
     pub fn reserved_by(&self, needed: usize, members: impl IntoIterator<Item = u64>, last_long: u64) -> u64 {
-        let reserved = |report: &Report| match report.reserved {
-            None | Some(u64::MAX) => Some(u64::MAX),
-            reserved => reserved.filter(|_| report.durable >= last_long),
-        };
+        let reserved =
+            |report: &Report| Some(unspent(report.durable, report.reserved.unwrap_or(u64::MAX), last_long));
         self.reached_by(needed, members, reserved).unwrap_or(0)
     }
 
@@ -363,6 +360,11 @@ impl Answered {
         let (http, round_trip, durable_max) = Default::default();
         Answered { report: Some(report), http, asked_at: Instant::now(), round_trip, durable_max }
     }
+}
+
+/// The reserve of a member that has stored the entries up to `durable`. The entry `last_long` may still use it up.
+pub(super) fn unspent(durable: u64, reserved: u64, last_long: u64) -> u64 {
+    if durable >= last_long || reserved == u64::MAX { reserved } else { 0 }
 }
 
 #[cfg(test)]

@@ -56,8 +56,10 @@ pub const LEDGER_HEADER_LEN: usize = 40;
 pub const RECORD_ALIGN: usize = 8;
 /// The longest entry.
 pub const ENTRY_LEN_MAX: usize = 1 << 30;
-/// A longer write may not fit into a segment, so followers reserve a file for it.
+/// A longer write may not fit into a segment, so members reserve a file for it.
 pub const LONG_WRITE_BYTES: u64 = 12 << 20;
+/// The bytes of other writes that may share a record with a long one: a quarter of the server's staging buffer.
+pub(crate) const RECORD_SLACK_BYTES: u64 = 4 << 20;
 /// The longest content of the state.
 pub const STATE_LEN_MAX: usize = 1 << 20;
 
@@ -204,6 +206,11 @@ pub fn record_len(entries: &[Entry]) -> u64 {
 pub(crate) fn borrowed_record_len(entries: &[EntryRef<'_>]) -> u64 {
     let contents: usize = entries.iter().map(|entry| ENTRY_HEAD_LEN + entry.content_len()).sum();
     (RECORD_HEADER_LEN + contents).next_multiple_of(RECORD_ALIGN) as u64
+}
+
+/// The length of the file that is reserved for a long write. It is rounded up, so that a value that grows does not wait each time.
+pub(crate) fn reserve_len(write_bytes: u64) -> u64 {
+    write_bytes.min(ENTRY_LEN_MAX as u64).next_multiple_of(RECORD_SLACK_BYTES) + RECORD_SLACK_BYTES
 }
 
 /// Returns the beginning of a record, and its checksum. The contents of the entries follow it on the disk.

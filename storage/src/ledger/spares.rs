@@ -127,10 +127,7 @@ impl Spares {
         }
         let Some(path) = self.ready.pop() else {
             let short = capacity / SHORT_PART;
-            return match self.create(capacity) {
-                Err(e) if e.kind() == ErrorKind::DiskFull && len <= self.long_len() => {
-                    self.long.take().ok_or(e)
-                }
+            return match self.create_or_take_long(len) {
                 Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => self.create(short),
                 created => created,
             };
@@ -141,8 +138,7 @@ impl Spares {
     /// A file for a record that is longer than a segment. On a full disk it takes the long file, or the space of unused ones.
     fn create_long(&mut self, len: u64) -> Result<Spare> {
         let needed = len.div_ceil(self.segment_bytes) as usize;
-        match self.create(len) {
-            Err(e) if e.kind() == ErrorKind::DiskFull && len <= self.long_len() => self.long.take().ok_or(e),
+        match self.create_or_take_long(len) {
             Err(e) if e.kind() == ErrorKind::DiskFull && needed <= self.len() => {
                 let unused = std::iter::from_fn(|| self.reserve.pop().or_else(|| self.ready.pop()));
                 let unused: Vec<_> = unused.take(needed).collect();
@@ -153,6 +149,14 @@ impl Spares {
                 })?;
                 self.create(len)
             }
+            created => created,
+        }
+    }
+
+    /// A new segment with room for `len` bytes, or the long file if the disk is full.
+    fn create_or_take_long(&mut self, len: u64) -> Result<Spare> {
+        match self.create(len.max(self.segment_bytes)) {
+            Err(e) if e.kind() == ErrorKind::DiskFull && len <= self.long_len() => self.long.take().ok_or(e),
             created => created,
         }
     }

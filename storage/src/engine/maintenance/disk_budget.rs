@@ -36,13 +36,7 @@ impl Engine {
     /// About how many [bytes](crate::Stats::bytes) of data the disks of this node can hold. Zero while one of them is full, and
     /// `None` if no limit is known. Waits for no disk.
     pub fn disk_capacity(&self) -> Option<u64> {
-        let Core { disk, index, wal, .. } = &*self.core;
-        if wal.space() == Space::Full
-            || index.tier().is_some_and(|(tier, _)| tier.pressure.failure().is_some())
-        {
-            return Some(0);
-        }
-        known(disk.capacity.load(Relaxed).min(disk.tier_capacity.load(Relaxed)))
+        known(self.core.disk_capacity())
     }
 
     /// Sets the [capacity](Self::disk_capacity) of the followers that a write needs. With that much data this node refuses
@@ -65,13 +59,19 @@ impl Engine {
     /// By about how many bytes the data can grow before the disks of this node or of its followers are full. `None` if no
     /// limit is known. Waits for no disk.
     pub fn disk_room(&self) -> Option<u64> {
-        let lowest =
-            self.disk_capacity().unwrap_or(UNLIMITED).min(self.core.disk.peers_capacity.load(Relaxed));
+        let lowest = self.core.disk_capacity().min(self.core.disk.peers_capacity.load(Relaxed));
         known(lowest).map(|capacity| capacity.saturating_sub(self.core.data_bytes()))
     }
 }
 
 impl Core {
+    /// See [`Engine::disk_capacity`].
+    pub(super) fn disk_capacity(&self) -> u64 {
+        let is_full = self.wal.space() == Space::Full
+            || self.index.tier().is_some_and(|(tier, _)| tier.pressure.failure().is_some());
+        if is_full { 0 } else { self.disk.capacity.load(Relaxed).min(self.disk.tier_capacity.load(Relaxed)) }
+    }
+
     /// Refuses a write that adds data while the followers are full.
     #[inline]
     pub(crate) fn check_peers(&self, urgency: Urgency) -> Result<()> {
@@ -208,7 +208,7 @@ impl Core {
             .map_or(0.0, |(tier, budget)| tier.pressure.max() as f64 - budget.used().resident as f64)
     }
 
-    fn data_bytes(&self) -> u64 {
+    pub(super) fn data_bytes(&self) -> u64 {
         self.index.budget().used().live_bytes()
     }
 

@@ -19,7 +19,7 @@ pub(crate) struct DiskGauges {
     pub(super) tier_capacity: AtomicU64,
     /// The capacity of the followers that a write needs.
     pub(super) peers_capacity: AtomicU64,
-    /// The longest write for which they have reserved disk space.
+    /// The longest write for which they and this member have reserved disk space.
     pub(super) peers_reserve: AtomicU64,
     /// The length of a write that waits for such a reserve, or 0.
     pub(super) wanted_reserve: AtomicU64,

@@ -1,7 +1,7 @@
-//! Admits a long write only when the followers can store it, whatever then fills their disks.
+//! Admits a long write only when a quorum can store it, whatever then fills its disks.
 //!
 //! A usual write fits into the files that each ledger allocates in advance. A longer one would wait there for room, and so would the
-//! deletes behind it. So it first waits until the followers have [reserved](crate::ledger::Ledger::reserve) a file for it.
+//! deletes behind it. So it first waits until those members have [reserved](crate::ledger::Ledger::reserve) a file for it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,12 +9,12 @@ use super::disk_gauges::UNLIMITED;
 use crate::{
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
-    format::ledger::LONG_WRITE_BYTES,
+    format::ledger::{LONG_WRITE_BYTES, reserve_len},
     wal::staging::Urgency,
 };
 
 impl Engine {
-    /// The length of a write that waits for a [reserve of the followers](Self::set_peers_reserve).
+    /// The length of a write that waits for a [reserve](Self::set_peers_reserve).
     pub fn wanted_reserve(&self) -> Option<u64> {
         Some(self.core.disk.wanted_reserve.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
@@ -26,8 +26,8 @@ impl Engine {
         }
     }
 
-    /// Sets the longest write for which the followers of a quorum have reserved disk space. A long write beyond that fails with
-    /// `Overloaded`, and [`ready`](Self::ready) waits. `u64::MAX` means that they need no reserve.
+    /// Sets the longest write for which a quorum, this member included, has reserved disk space. A long write beyond that fails with
+    /// `Overloaded`, and [`ready`](Self::ready) waits. `u64::MAX` means that it needs no reserve.
     pub fn set_peers_reserve(&self, bytes: u64) {
         self.core.disk.peers_reserve.store(bytes, Relaxed);
         if self
@@ -38,7 +38,7 @@ impl Engine {
         }
     }
 
-    /// Notes that the followers have stored a group of this length. A long one may have used their reserve.
+    /// Notes that a quorum has stored a group of this length. A long one may have used its reserve.
     pub fn spend_peers_reserve(&self, bytes: usize) {
         let reserve = &self.core.disk.peers_reserve;
         if bytes as u64 > LONG_WRITE_BYTES && reserve.load(Relaxed) != UNLIMITED {
@@ -46,14 +46,14 @@ impl Engine {
         }
     }
 
-    /// Whether a reserve of this many bytes would leave room for the next snapshot of this node. Waits for no disk.
+    /// Whether the reserve for a write of this many bytes would leave room for the next snapshot of this node. Waits for no disk.
     pub fn can_spare(&self, bytes: u64) -> bool {
-        bytes <= self.core.disk.spendable.load(Relaxed)
+        reserve_len(bytes) <= self.core.disk.spendable.load(Relaxed)
     }
 }
 
 impl Core {
-    /// Refuses a write of this many bytes that the followers cannot store, or not yet.
+    /// Refuses a write of this many bytes that a quorum cannot store, or not yet.
     #[inline]
     pub(crate) fn check_peers_for(&self, bytes: usize, urgency: Urgency) -> Result<()> {
         self.check_peers(urgency)?;
@@ -62,10 +62,13 @@ impl Core {
 
     #[cold]
     fn check_long(&self, bytes: u64, urgency: Urgency) -> Result<()> {
-        let capacity = self.disk.peers_capacity.load(Relaxed);
-        let room = capacity.saturating_sub(self.index.budget().used().live_bytes());
+        let is_reserved = bytes <= self.disk.peers_reserve.load(Relaxed);
+        // Only the reserve needs room on this disk. The log admits the write itself.
+        let own_capacity = if is_reserved { UNLIMITED } else { self.disk_capacity() };
+        let capacity = self.disk.peers_capacity.load(Relaxed).min(own_capacity);
+        let room = capacity.saturating_sub(self.data_bytes());
         let fits = bytes <= room || urgency != Urgency::Write;
-        if fits && bytes <= self.disk.peers_reserve.load(Relaxed) {
+        if fits && is_reserved {
             return Ok(());
         }
         self.wal.check_run()?;
@@ -73,10 +76,10 @@ impl Core {
             self.disk.wanted_reserve.store(bytes, Relaxed);
             return Err(Error::new(
                 ErrorKind::Overloaded,
-                "the followers are reserving disk space for this write",
+                "the replica set has not yet reserved disk space for this long write",
             ));
         }
-        let what = "the disk is too full for this write on too many members of the replica set: free some space there or delete entries";
+        let what = "the disk is too full for this write on the primary or on too many replicas: free some space there or delete entries";
         Err(Error::new(ErrorKind::DiskFull, format!("{what}, bytes={bytes} room={room}")))
     }
 
