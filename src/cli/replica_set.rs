@@ -17,8 +17,8 @@ use crate::{
     http, name,
     node::{
         Node, Opening,
+        directory::create_dirs,
         error::{Code, Error, Result},
-        export::create_dirs,
         recovery::Proposal,
         replication::Names,
         role::{Decision, Formed, Membership},

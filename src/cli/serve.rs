@@ -51,8 +51,8 @@ use crate::{
     node::{
         Node, Opening,
         access::NEEDS_PEER_KEY,
+        directory::create_dirs,
         error::{Code, Error, Result},
-        export::create_dirs,
         replication::Names,
         traffic::History,
         users::DEFAULT_USER,

@@ -107,7 +107,7 @@ routes! {
     GET "/openapi.json", Report Here Anyone Problem Request describe, [] [] [200 Document], get_openapi "Describes this API in OpenAPI 3.1." "curl localhost:8080/openapi.json";
 
     [Cluster]
-    GET "/cluster/overview", Report Here Reader Problem Request replica_set::overview, [] [] [200 Overview], get_overview "Returns the verdict, the totals, every node and the running operations, on any topology." "curl localhost:8080/cluster/overview";
+    GET "/cluster/overview", Report Here Reader Problem Peers replica_set::overview, [] [] [200 Overview], get_overview "Returns the verdict, the totals, every node and the running operations, on any topology." "curl localhost:8080/cluster/overview";
     GET "/cluster/status", Report Here Reader Compat Request replica_set::status, [] [] [200 ClusterStatus], get_cluster_status "Returns the members of the replica set, their state and lag, and whether writes can commit." "";
     POST "/cluster/nodes", Arrange Here Admin Problem Export replica_set::add, [url replaces] [] [200 Added], add_node "Adds the node at `?url=`, in place of the node `&replaces=` or of one with the same name or address. The reply comes when it has the data." "";
     DELETE "/cluster/nodes/{name}", Arrange Here Admin Problem Export replica_set::remove, [] [] [200 Removed], remove_node "Removes a node from the replica set." "";

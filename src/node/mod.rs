@@ -37,6 +37,7 @@ pub mod access;
 mod blocking;
 mod configuration;
 mod delegates;
+pub(crate) mod directory;
 mod entries;
 pub mod error;
 mod events;

@@ -27,8 +27,8 @@ use tokio::{
 use super::crash_test::server::{Server, peer_flags};
 use crate::{
     node::{
+        directory::create_dirs,
         error::{Code, Error, Result},
-        export::create_dirs,
     },
     replies::cluster::Status,
 };

@@ -90,7 +90,7 @@ enum Dispatch<H, R> {
 fn context(Scope { state: app, endpoint }: &Scope<App>, request: &Request) -> Result<Context> {
     let (kind, map) = (endpoint.policy.kind, request.headers());
     let timeout = match endpoint.policy.timeout {
-        Timeout::Request | Timeout::Stream => app.settings.request_deadline,
+        Timeout::Request | Timeout::Peers | Timeout::Stream => app.settings.request_deadline,
         Timeout::Export => app.settings.export_deadline,
     };
     let mut cx = Context { kind, consistency: None, min_seq: None, timeout };

@@ -77,11 +77,7 @@ impl Entry {
                 took,
             );
             let slow_log = &node.traffic().slow_log;
-            // The overview waits for other nodes, so an open dashboard would displace all other entries.
-            if endpoint.policy.timeout == Timeout::Request
-                && slow_log.is_slow(took)
-                && endpoint.path != "/cluster/overview"
-            {
+            if endpoint.policy.timeout == Timeout::Request && slow_log.is_slow(took) {
                 // For admins, so with the key, but without the query, which can hold a value.
                 let words = [self.method.as_str(), self.uri.path()].map(str::as_bytes);
                 slow_log.add(

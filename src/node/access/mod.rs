@@ -15,6 +15,7 @@
 mod caller;
 mod confirm;
 mod first_contact;
+mod grant;
 mod guesses;
 mod keys;
 mod login;
@@ -33,10 +34,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::Key;
 use sha2::{Digest as _, Sha256};
 
-pub use self::keys::{KeyInfo, NewKey};
 pub(crate) use self::{
     caller::Caller,
     user_changes::{ForwardUsers, NEEDS_PEER_KEY},
@@ -48,6 +47,10 @@ use self::{
     login::Login,
     table::{AccessVersion, Table},
     throttle::Throttle,
+};
+pub use self::{
+    grant::{Grant, Right},
+    keys::{KeyInfo, NewKey},
 };
 use super::{
     configuration::{ConfigStore, users::DEFAULT_USER},
@@ -62,114 +65,6 @@ use crate::sync::Mutex;
 const OPERATOR_KEY_MIN: usize = 16;
 /// The name of the operator's key in logs and lists.
 const OPERATOR: &str = "operator";
-
-/// What a client may do. Each right includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Right {
-    /// See whether the server works. No key is needed.
-    Anyone,
-    /// Read entries and numbers.
-    Reader,
-    /// Also write entries.
-    Writer,
-    /// Also change the server, its settings and its keys.
-    Admin,
-}
-
-impl Right {
-    /// The name of the role on the command line and in replies.
-    pub fn name(self) -> &'static str {
-        match self {
-            Right::Anyone => "none",
-            Right::Reader => "read",
-            Right::Writer => "write",
-            Right::Admin => "admin",
-        }
-    }
-
-    /// The right of a role.
-    ///
-    /// # Errors
-    /// `InvalidArgument`, with the valid roles.
-    pub fn parse(name: &str) -> Result<Right> {
-        let known =
-            [Right::Reader, Right::Writer, Right::Admin].into_iter().find(|right| right.name() == name);
-        known.ok_or_else(|| Error::invalid(format!("a role is read, write or admin, got={name:?}")))
-    }
-}
-
-/// What a key allows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Grant {
-    /// The name of the key.
-    pub name: String,
-    /// The role of the key.
-    pub right: Right,
-    /// Restricts the grant to cache keys with this prefix. Empty: no restriction.
-    pub prefix: Vec<u8>,
-    /// Restricts the grant to these databases. Empty: no restriction.
-    pub databases: Vec<u16>,
-}
-
-impl Grant {
-    /// Whether the grant is restricted to a part of the data.
-    pub fn is_limited(&self) -> bool {
-        !self.prefix.is_empty() || !self.databases.is_empty()
-    }
-
-    /// Checks that the grant includes a right.
-    ///
-    /// # Errors
-    /// `PermissionDenied`, with the role that is needed.
-    pub fn check(&self, right: Right) -> Result<()> {
-        if self.right >= right {
-            return Ok(());
-        }
-        Err(denied(format!(
-            "this needs the role {}, the key of {} has {}",
-            right.name(),
-            self.name,
-            self.right.name()
-        )))
-    }
-
-    /// Checks that the grant covers this key of the cache.
-    ///
-    /// # Errors
-    /// `PermissionDenied`, with the part of the data that it covers.
-    pub fn check_key(&self, key: Key<'_>) -> Result<()> {
-        self.check_database(key.namespace)?;
-        self.check_name(key.bytes)
-    }
-
-    /// Checks that the grant covers this name of a key or a channel.
-    ///
-    /// # Errors
-    /// As [`check_key`](Self::check_key).
-    pub fn check_name(&self, name: &[u8]) -> Result<()> {
-        if name.starts_with(&self.prefix) {
-            return Ok(());
-        }
-        let prefix = self.prefix.escape_ascii();
-        Err(denied(format!("the key of {} is only for names that begin with {prefix}", self.name)))
-    }
-
-    /// Checks that the grant covers this database.
-    ///
-    /// # Errors
-    /// As [`check_key`](Self::check_key).
-    pub fn check_database(&self, database: u16) -> Result<()> {
-        if self.databases.is_empty() || self.databases.contains(&database) {
-            return Ok(());
-        }
-        let only = self.databases.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
-        Err(denied(format!("the key of {} is only for databases {only}, this is {database}", self.name)))
-    }
-}
-
-fn denied(why: String) -> Error {
-    Error::new(Code::PermissionDenied, why)
-}
 
 /// Proof that a client has shown a key, or needs none.
 #[derive(Clone, Debug)]
@@ -499,7 +394,10 @@ fn not_yet_known(secret: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use emberkeep_client::Address;
-    use emberkeep_storage::sim::{clock::SimClock, disk::SimDisk};
+    use emberkeep_storage::{
+        Key,
+        sim::{clock::SimClock, disk::SimDisk},
+    };
 
     use super::*;
     use crate::node::replication::Advertised;

@@ -12,7 +12,6 @@
 //! An export is not a snapshot: concurrent writes may or may not be in it, and recovery never uses it.
 
 mod binary;
-mod directory;
 mod elements;
 pub(super) mod file;
 mod json;
@@ -35,7 +34,6 @@ use emberkeep_storage::{
     vfs::Vfs,
 };
 
-pub(crate) use self::directory::create_dirs;
 use self::{
     binary::Version,
     elements::PART_BYTES,
@@ -53,6 +51,7 @@ pub use self::{
 };
 use super::{
     DATABASES,
+    directory::create_dirs,
     error::{Code, Error, Result},
 };
 use crate::name::EXPORT_MAGIC;

@@ -24,8 +24,9 @@ use super::{
 };
 use crate::{
     node::{
+        directory::create_dirs,
         error::{Code, Error, Result},
-        export::{NewFile, create_dirs},
+        export::NewFile,
         replication::show_id,
     },
     placement::{FIRST, Map},

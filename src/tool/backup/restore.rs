@@ -23,8 +23,8 @@ use super::{
 };
 use crate::{
     node::{
+        directory::create_dirs,
         error::{Code, Error, Result},
-        export::create_dirs,
         role::{origin::Origin, restored},
     },
     placement::FIRST,
