@@ -5,7 +5,7 @@
 //! there, and leave room for deletes and consumers: [`LAG_BYTES_MAX`], and the staging buffer of the engine.
 //!
 //! Not here: the refusal of producers once the primary knows that the disks are full (`health::polling`), and the reserve for a long
-//! write ([`Engine::set_peers_reserve`]).
+//! write ([`Engine::set_quorum_reserve`]).
 
 use std::collections::VecDeque;
 

@@ -237,7 +237,7 @@ impl EngineData {
 impl Data for EngineData {
     fn writes_itself(&self, term: u64, group: &Group) -> bool {
         // This comes first, because the next long write is admitted once this group is agreed.
-        self.node.engine().spend_peers_reserve(group.frames.len());
+        self.node.engine().spend_quorum_reserve(group.frames.len());
         let is_own = self.proposer.agreed(term, Lsn(group.last));
         if is_own {
             self.apply_lag.note_committed(Lsn(group.last), group.frames.len());

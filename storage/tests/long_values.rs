@@ -40,12 +40,12 @@ fn a_long_value_waits_until_the_followers_have_a_reserve_or_are_full() {
     for (capacity, reserve, outcome) in
         [(None, 2 * LEN as u64, None), (Some(0), 0, Some(ErrorKind::DiskFull))]
     {
-        engine.set_peers_reserve(0);
+        engine.set_quorum_reserve(0);
         assert_eq!(refusal(), Some(ErrorKind::Overloaded));
         engine.put("short", Write::new(b"1")).unwrap().wait().unwrap();
         assert!(waits() && engine.wanted_reserve() > Some(LEN as u64));
         engine.set_peers_capacity(capacity);
-        engine.set_peers_reserve(reserve);
+        engine.set_quorum_reserve(reserve);
         assert_eq!((waits(), engine.wanted_reserve(), refusal()), (false, None, outcome));
     }
 }

@@ -269,8 +269,11 @@ fn other_files_that_fill_the_primary_of_a_bare_quorum_before_a_long_write_stop_o
         node.signal("CONT");
         producer.join().unwrap()
     });
-    println!("the long write: {reply}");
+    assert_eq!(reply.to_string(), "[+OK]");
     assert_eq!(node.say("DEL small"), ":1");
+    assert!(long_files(node, "set").all(|name| !name.contains("spare")), "the reserve was not needed");
+    node.disk().fill();
+    eventually(|| queue_long_write(node).say("EXEC").to_string().contains("no space"));
     node.disk().free();
     eventually(|| !queue_long_write(node).say("EXEC").is_error());
 }

@@ -62,8 +62,9 @@ fn limit_to_quorum(handlers: &PeerHandlers) {
     handlers.node.engine().set_peers_capacity(capacity);
     let last_long = handlers.consensus.last_long();
     let reserve = handlers.links.reports.reserved_by(voters.len() / 2, able.clone(), last_long);
-    let own = unspent(handlers.consensus.durable_entry().index, handlers.consensus.reserved(), last_long);
-    handlers.node.engine().set_peers_reserve(reserve.min(own));
+    let (durable, own) = (handlers.consensus.durable_entry().index, handlers.consensus.reserved());
+    handlers.node.engine().set_own_reserve(own);
+    handlers.node.engine().set_quorum_reserve(reserve.min(unspent(durable, own, last_long)));
     // This comes last, so that producers that were held for full followers are refused.
     handlers.data.apply_lag.note_applied(handlers.links.reports.applied_by(voters.len() / 2, able).map(Lsn));
 }

@@ -150,6 +150,8 @@ fn append(
     let bytes = encoded.iter().map(|entry| entry.content_len()).sum();
     let begun = tokio::time::Instant::now();
     let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
+    // Whoever sees these entries as durable must also see that they have used the reserve.
+    activity.reserved.store(ledger.reserved(), Ordering::Relaxed);
     if failure.is_none() {
         activity.sync_times.get().into_iter().for_each(|times| times.add_time(begun.elapsed()));
         activity.note_synced(&entries);

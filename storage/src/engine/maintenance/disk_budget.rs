@@ -36,7 +36,13 @@ impl Engine {
     /// About how many [bytes](crate::Stats::bytes) of data the disks of this node can hold. Zero while one of them is full, and
     /// `None` if no limit is known. Waits for no disk.
     pub fn disk_capacity(&self) -> Option<u64> {
-        known(self.core.disk_capacity())
+        let Core { disk, index, wal, .. } = &*self.core;
+        if wal.space() == Space::Full
+            || index.tier().is_some_and(|(tier, _)| tier.pressure.failure().is_some())
+        {
+            return Some(0);
+        }
+        known(disk.capacity.load(Relaxed).min(disk.tier_capacity.load(Relaxed)))
     }
 
     /// Sets the [capacity](Self::disk_capacity) of the followers that a write needs. With that much data this node refuses
@@ -59,19 +65,13 @@ impl Engine {
     /// By about how many bytes the data can grow before the disks of this node or of its followers are full. `None` if no
     /// limit is known. Waits for no disk.
     pub fn disk_room(&self) -> Option<u64> {
-        let lowest = self.core.disk_capacity().min(self.core.disk.peers_capacity.load(Relaxed));
+        let lowest =
+            self.disk_capacity().unwrap_or(UNLIMITED).min(self.core.disk.peers_capacity.load(Relaxed));
         known(lowest).map(|capacity| capacity.saturating_sub(self.core.data_bytes()))
     }
 }
 
 impl Core {
-    /// See [`Engine::disk_capacity`].
-    pub(super) fn disk_capacity(&self) -> u64 {
-        let is_full = self.wal.space() == Space::Full
-            || self.index.tier().is_some_and(|(tier, _)| tier.pressure.failure().is_some());
-        if is_full { 0 } else { self.disk.capacity.load(Relaxed).min(self.disk.tier_capacity.load(Relaxed)) }
-    }
-
     /// Refuses a write that adds data while the followers are full.
     #[inline]
     pub(crate) fn check_peers(&self, urgency: Urgency) -> Result<()> {
@@ -129,7 +129,7 @@ impl Core {
         let (free, wanted) = (self.free_for_snapshot(), self.next_snapshot_bytes());
         let (spendable, data) = (free.saturating_sub(wanted), self.data_bytes());
         let margin = self.member_margin(spendable);
-        self.disk.spendable.store(spendable, Relaxed);
+        self.disk.spendable.store(spendable.saturating_sub(margin), Relaxed);
         self.disk.member_margin.store(margin, Relaxed);
         self.wal.set_space(spendable.saturating_sub(margin), wanted.saturating_sub(free));
         self.disk.lacks_snapshot_room.store(free < data + SNAPSHOT_FILES_BYTES, Relaxed);

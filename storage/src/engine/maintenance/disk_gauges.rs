@@ -20,10 +20,12 @@ pub(crate) struct DiskGauges {
     /// The capacity of the followers that a write needs.
     pub(super) peers_capacity: AtomicU64,
     /// The longest write for which they and this member have reserved disk space.
-    pub(super) peers_reserve: AtomicU64,
+    pub(super) quorum_reserve: AtomicU64,
+    /// The longest write for which this member has a file, even if an earlier write may still use it.
+    pub(super) own_reserve: AtomicU64,
     /// The length of a write that waits for such a reserve, or 0.
     pub(super) wanted_reserve: AtomicU64,
-    /// The free bytes beside the room of the next snapshot.
+    /// The free bytes beside the room of the next snapshot and the margin.
     pub(super) spendable: AtomicU64,
     /// The bytes that the log of a member leaves free beside the room of the next snapshot.
     pub(super) member_margin: AtomicU64,
@@ -34,14 +36,15 @@ pub(crate) struct DiskGauges {
 
 impl Default for DiskGauges {
     fn default() -> DiskGauges {
-        let [capacity, tier_capacity, peers_capacity, peers_reserve, spendable] =
-            [UNLIMITED; 5].map(AtomicU64::new);
+        let [capacity, tier_capacity, peers_capacity, quorum_reserve, own_reserve, spendable] =
+            [UNLIMITED; 6].map(AtomicU64::new);
         let (wanted_reserve, member_margin, lacks_snapshot_room, is_shared_with_tier) = Default::default();
         DiskGauges {
             capacity,
             tier_capacity,
             peers_capacity,
-            peers_reserve,
+            quorum_reserve,
+            own_reserve,
             wanted_reserve,
             spendable,
             member_margin,

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Engine {
-    /// The length of a write that waits for a [reserve](Self::set_peers_reserve).
+    /// The length of a write that waits for a [reserve](Self::set_quorum_reserve).
     pub fn wanted_reserve(&self) -> Option<u64> {
         Some(self.core.disk.wanted_reserve.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
@@ -28,8 +28,8 @@ impl Engine {
 
     /// Sets the longest write for which a quorum, this member included, has reserved disk space. A long write beyond that fails with
     /// `Overloaded`, and [`ready`](Self::ready) waits. `u64::MAX` means that it needs no reserve.
-    pub fn set_peers_reserve(&self, bytes: u64) {
-        self.core.disk.peers_reserve.store(bytes, Relaxed);
+    pub fn set_quorum_reserve(&self, bytes: u64) {
+        self.core.disk.quorum_reserve.store(bytes, Relaxed);
         if self
             .wanted_reserve()
             .is_some_and(|wanted| wanted <= bytes || self.core.disk.peers_capacity.load(Relaxed) == 0)
@@ -38,9 +38,15 @@ impl Engine {
         }
     }
 
+    /// Sets the longest write for which this member has a file. A longer one fails with `DiskFull` unless its reserve
+    /// [can be spared](Self::can_spare).
+    pub fn set_own_reserve(&self, bytes: u64) {
+        self.core.disk.own_reserve.store(bytes, Relaxed);
+    }
+
     /// Notes that a quorum has stored a group of this length. A long one may have used its reserve.
-    pub fn spend_peers_reserve(&self, bytes: usize) {
-        let reserve = &self.core.disk.peers_reserve;
+    pub fn spend_quorum_reserve(&self, bytes: usize) {
+        let reserve = &self.core.disk.quorum_reserve;
         if bytes as u64 > LONG_WRITE_BYTES && reserve.load(Relaxed) != UNLIMITED {
             reserve.store(0, Relaxed);
         }
@@ -48,11 +54,15 @@ impl Engine {
 
     /// Whether the reserve for a write of this many bytes would leave room for the next snapshot of this node. Waits for no disk.
     pub fn can_spare(&self, bytes: u64) -> bool {
-        reserve_len(bytes) <= self.core.disk.spendable.load(Relaxed)
+        self.core.can_spare(bytes)
     }
 }
 
 impl Core {
+    fn can_spare(&self, bytes: u64) -> bool {
+        reserve_len(bytes) <= self.disk.spendable.load(Relaxed)
+    }
+
     /// Refuses a write of this many bytes that a quorum cannot store, or not yet.
     #[inline]
     pub(crate) fn check_peers_for(&self, bytes: usize, urgency: Urgency) -> Result<()> {
@@ -62,17 +72,14 @@ impl Core {
 
     #[cold]
     fn check_long(&self, bytes: u64, urgency: Urgency) -> Result<()> {
-        let is_reserved = bytes <= self.disk.peers_reserve.load(Relaxed);
-        // Only the reserve needs room on this disk. The log admits the write itself.
-        let own_capacity = if is_reserved { UNLIMITED } else { self.disk_capacity() };
-        let capacity = self.disk.peers_capacity.load(Relaxed).min(own_capacity);
+        let capacity = self.disk.peers_capacity.load(Relaxed);
         let room = capacity.saturating_sub(self.data_bytes());
         let fits = bytes <= room || urgency != Urgency::Write;
-        if fits && is_reserved {
+        if fits && bytes <= self.disk.quorum_reserve.load(Relaxed) {
             return Ok(());
         }
         self.wal.check_run()?;
-        if fits && capacity > 0 {
+        if fits && capacity > 0 && (bytes <= self.disk.own_reserve.load(Relaxed) || self.can_spare(bytes)) {
             self.disk.wanted_reserve.store(bytes, Relaxed);
             return Err(Error::new(
                 ErrorKind::Overloaded,
