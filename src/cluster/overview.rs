@@ -1,7 +1,7 @@
 //! Lists all nodes of any topology, with their roles and their figures.
 //!
-//! Roles and states come from the same reports as the verdict, so the two agree. The figures and the read replicas come from the
-//! nodes themselves. They are asked at the same time, except for those that are known to be silent.
+//! Roles and states come from the same reports as the verdict. The figures and the read replicas come from the nodes
+//! themselves. They are asked at the same time, except for those that are known to be silent.
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
@@ -15,8 +15,13 @@ use super::{
 use crate::{
     node::{
         Node, Role,
+        finding::{
+            Finding,
+            Severity::{Note, Warn},
+        },
         replication::{AGE_UNKNOWN, Upstream},
         set_state::{MemberState, SetState},
+        verdict::Verdict,
     },
     placement::Set,
     replies::{
@@ -36,8 +41,9 @@ const UNKNOWN: &str = "unknown";
 pub(crate) async fn overview(node: &Node, cluster: Option<&Cluster>, own: Address) -> Overview {
     tokio::time::timeout(REPORT_MAX, node.topology().until_surveyed()).await.ok();
     let listing = Listing { node, cluster, own, has_met_itself: OnceLock::new() };
-    let (verdict, known) = (node.monitor().verdict(), listing.known_sets());
+    let (mut verdict, known) = (node.monitor().verdict(), listing.known_sets());
     let sets = join_all(known.into_iter().map(|set| listing.complete_set(set))).await;
+    warn_of_new_silence(&mut verdict, &sets);
     Overview {
         verdict: Some(AnyVerdict::Known(verdict)),
         totals: Totals::of(&sets),
@@ -45,6 +51,21 @@ pub(crate) async fn overview(node: &Node, cluster: Option<&Cluster>, own: Addres
         operations: node.monitor().all_operations(),
         spares: cluster.map(Cluster::spares).iter().flatten().map(Address::to_string).collect(),
         autoscale: None,
+    }
+}
+
+/// Adds a member that has just stopped to the verdict, which may be some seconds older than the rows.
+fn warn_of_new_silence(verdict: &mut Verdict, sets: &[SetRows]) {
+    let mut members =
+        sets.iter().flat_map(|set| &set.nodes).filter(|row| row.role.as_deref() != Some(READ_REPLICA));
+    if verdict.level < Warn
+        && let Some(row) = members.find(|row| row.state == SILENT)
+    {
+        let sentence =
+            format!("Warning: {} has stopped answering, and the effect is not known yet.", row.url);
+        verdict.findings.retain(|finding| finding.level >= Note);
+        verdict.findings.insert(0, Finding::new(Warn, sentence));
+        (verdict.level, verdict.survives_failures) = (Warn, 0);
     }
 }
 
@@ -253,8 +274,9 @@ fn with_report(row: NodeRow, report: NodeReport) -> NodeRow {
     }
 }
 
+/// Only a refused connection overrules the judgement of the set. A timeout may come from a busy node.
 fn without_report(row: NodeRow, why: String) -> NodeRow {
-    match row.state == UNKNOWN {
+    match row.state == UNKNOWN || why.contains("Connection refused") {
         true => NodeRow {
             role: row.role.filter(|role| role == READ_REPLICA),
             state: SILENT.to_owned(),

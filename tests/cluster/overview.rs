@@ -72,6 +72,26 @@ fn a_cluster_with_tls_and_keys_is_listed_while_its_nodes_freeze_and_die() {
 }
 
 #[test]
+fn a_member_that_refuses_connections_is_a_warning_at_once() {
+    let mut cluster = Cluster::of(&[1, 3], &[]);
+    until_status(&cluster[0], 0, "nodes up: 4 of 4");
+    cluster[3].kill();
+    // The first request may only find that its old connection is lost.
+    let [_, overview] = [(); 2].map(|()| cluster[0].json("/cluster/overview"));
+    assert!(["warn", "bad"].contains(&overview["verdict"]["level"].as_str().unwrap()), "{overview}");
+    assert_eq!(rows(&overview).last().unwrap()["state"], "silent");
+}
+
+#[test]
+fn a_nearly_full_set_is_a_warning_on_every_node() {
+    let cluster = Cluster::of(&[1, 1], &["--max-memory=16MiB", "--never-evict=session:", "--compress=none"]);
+    for key in 0..31 {
+        cluster[0].insist("PUT", &format!("/v1/keys/session:%7Ba%7D{key}"), &vec![1; 500_000]);
+    }
+    cluster.iter().for_each(|node| _ = until_status(node, 4, "the memory is nearly full"));
+}
+
+#[test]
 fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
     let site = Site::new();
     let mut primary = site.start("a", &["--node-id", "a"]);

@@ -125,6 +125,11 @@ pub(crate) struct Memory {
     pub disk_room: Option<u64>,
 }
 
+/// Whether this many bytes are over nine tenths of a limit.
+pub(crate) fn nearly_fills(bytes: u64, max: u64) -> bool {
+    bytes > max / 10 * 9
+}
+
 impl SetState {
     pub fn worst_finding(&self) -> Option<&Finding> {
         self.findings.iter().min_by_key(|finding| finding.rank(self.writes))

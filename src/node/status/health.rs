@@ -13,7 +13,7 @@ use super::HealthMonitor;
 use crate::node::{
     error::Code,
     replication::Link,
-    report::{Check, Status},
+    report::{Check, Status, set_state::nearly_fills},
 };
 
 /// A disk that completes no write for this long hangs.
@@ -120,7 +120,7 @@ impl HealthMonitor {
     /// Warns when unevictable entries take nine tenths of the limit.
     fn memory_check(&self, stats: &Stats) -> Option<Check> {
         let max = stats.max_bytes?;
-        let is_much = |bytes: &u64| *bytes > max / 10 * 9;
+        let is_much = |bytes: &u64| nearly_fills(*bytes, max);
         let bytes = is_much(&stats.bytes).then(|| self.unevictable_bytes(stats)).filter(is_much)?;
         let or_flag = if self.live.key_rules().never_evict.is_empty() { "" } else { " or --never-evict" };
         let what = format!(

@@ -1,5 +1,5 @@
 //! The one verdict on the whole cluster, as this node sees it. `/health`, `cluster status`, the metrics, the log and the dashboard
-//! only render it.
+//! render it. The overview also adds a member that has just refused its connection.
 //!
 //! The verdict combines the state of this node's own set (`set_state`), the states that the other sets report
 //! (`cluster::survey`), and the health checks of this node.
@@ -17,7 +17,7 @@ use crate::node::report::{
         Severity::{self, Bad, Note, Warn},
     },
     operations::Operation,
-    set_state::{Guarantee, SetState},
+    set_state::{Guarantee, SetState, nearly_fills},
 };
 
 /// How often the verdict is checked for the log. A finding is logged when two checks in a row have it, so a failover is not.
@@ -76,6 +76,7 @@ impl HealthMonitor {
             findings.extend(of_other_set(*number, state.as_ref()));
 
             let state = state.clone().unwrap_or_default();
+            findings.extend(of_other_memory(*number, &state));
             (reads, writes) = (reads && state.reads, writes && state.writes);
             survives_failures = survives_failures.min(state.survives_failures);
             if state.guarantee < guarantee {
@@ -221,6 +222,15 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
     Some(Finding { sentence, reason: Some(worst.cause(reporter(state))), ..worst })
 }
 
+/// The health check `memory` of another set, which warns before that set refuses writes.
+fn of_other_memory(number: u16, state: &SetState) -> Option<Finding> {
+    let (bytes, max) = (state.memory.unevictable_bytes, state.memory.max_bytes?);
+    let why = format!("nearly full of entries that cannot be evicted, bytes={bytes} max={max}");
+    (state.writes && nearly_fills(bytes, max)).then(|| {
+        of_check("memory", Status::Warn, &why).relayed(reporter(state), &format!("replica set {number}"))
+    })
+}
+
 /// Describes the node that has reported the state of another set.
 fn reporter(state: &SetState) -> &'static str {
     if state.is_primary { "the primary" } else { "a replica" }
@@ -233,6 +243,9 @@ fn of_check(name: &str, status: Status, text: &str) -> Finding {
         "snapshot" => Finding::new(Warn, "Safe, but snapshots fail or are late.")
             .because(text)
             .next("The log grows, and a restart takes longer than usual. Check the free disk space, and the messages of the server."),
+        "memory" => Finding::new(Warn, "Safe, but the memory is nearly full.")
+            .because(text)
+            .next("Delete entries or raise the limit, before writes are refused."),
         _ if status == Status::Fail => Finding::new(Bad, format!("The check `{name}` of this server fails.")).because(text),
         _ => Finding::new(Warn, format!("The check `{name}` of this server warns.")).because(text),
     }
