@@ -39,7 +39,7 @@ Exit codes:
   5 refused: the data directory is in use, not one of emberkeep, full or not accessible
   6 damaged data found, or a promise broken in a crash test
   7 the log stopped, usually because the disk failed: unanswered writes may or may not have happened
-Other commands list their exit codes with --help.
+Commands with other exit codes list them with --help.
 ";
 
 /// A cache that you can kill -9 and trust.

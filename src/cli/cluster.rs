@@ -37,10 +37,6 @@ Examples:
   emberkeep cluster switch west
   emberkeep cluster recover --zone west --url http://west1:8080
 
-Exit codes of status:
-  0 every set takes writes   1 a set takes none
-  2 the node refuses   3 the node does not answer: name another one with --url
-
 If most nodes are lost for good, stop those that are left, and run on one of them
   emberkeep cluster recover --data-dir DIR --accept-data-loss
 Then start it alone, or with --peers and other nodes that have empty directories.
@@ -49,6 +45,11 @@ A restored or copied directory is detached: its server talks to no other node. T
   emberkeep cluster attach --data-dir DIR
 ";
 
+const STATUS_CODES: &str = "\
+Exit codes:
+  0 every set takes writes   1 a set takes none
+  2 the node refuses   3 the node does not answer: name another one with --url
+";
 /// Exit code of `status` if there is no primary.
 const NO_PRIMARY: u8 = 1;
 
@@ -65,6 +66,7 @@ pub(super) struct ClusterFlags {
 #[derive(Debug, Subcommand)]
 enum Cluster {
     /// Show the members and the primary, and how far behind the others are.
+    #[command(after_help = STATUS_CODES)]
     Status {
         /// Print JSON
         #[arg(long)]

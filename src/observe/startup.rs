@@ -84,6 +84,13 @@ pub(crate) fn block_with(
     let never_evict = node.live().key_rules().never_evict_list();
     if !never_evict.is_empty() {
         line(&mut out, "never evict", &never_evict);
+        if settings.max_age.or(settings.default_ttl).is_some() {
+            line(
+                &mut out,
+                "warning",
+                "--max-age and --default-ttl also make protected keys expire, such as counters",
+            );
+        }
     }
     line(&mut out, "compression", &compression(settings));
     if settings.fsync != Fsync::Off {
