@@ -5,7 +5,7 @@
 use crate::support::{
     Node,
     size::seed,
-    wire::{Client, ValueExt, field_of},
+    wire::{Client, Value, ValueExt, field_of},
 };
 
 /// Numbers at the edges of C's types. `wide` makes them harmless while `calls.lua` tries them.
@@ -66,7 +66,7 @@ enum Entry {
 
 struct Sandbox {
     client: Client,
-    _server: Node,
+    server: Node,
 }
 
 impl Sandbox {
@@ -75,7 +75,7 @@ impl Sandbox {
         let mut client = server.connect();
         // Each script would be logged as slow.
         assert_eq!(client.say("CONFIG SET slowlog-log-slower-than -1").text(), "OK");
-        Sandbox { client, _server: server }
+        Sandbox { client, server }
     }
 
     fn set_limit(&mut self, millis: u32) {
@@ -141,7 +141,12 @@ impl Sandbox {
             (field("used_cpu_user") + field("used_cpu_sys"), field("keyspace_misses"))
         };
         let before = counters(&mut self.client);
-        let reply = self.client.command(command).unwrap_or_else(|e| panic!("{what}: {e}"));
+        let reply = self.client.command(command).unwrap_or_else(|e| {
+            // A script can raise a longer error than this client reads.
+            assert!(e.to_string().starts_with("a line is too long, got=\"ERR "), "{what}: {e}");
+            self.client = self.server.connect();
+            Value::Error(e.to_string())
+        });
         let after = counters(&mut self.client);
         let overrun = after.0 - before.0 - f64::from(millis) / 1000.0;
         assert!(overrun < 1.0, "{what}: ended {overrun:.1} s after its limit");
