@@ -47,15 +47,19 @@ impl Facts {
         (here < self.quorum() && !is_memory_only(self.own)).then_some(own)
     }
 
-    /// The lag of each member by the ledger of this leader, or as the primary reports it.
-    pub fn measured_lags(&self) -> BTreeMap<u64, Option<Lag>> {
+    /// The lag of each member by the ledger of this leader, or as the primary reports it. The report may lack `recent_bytes` of writes.
+    pub fn measured_lags(&self, recent_bytes: u64) -> BTreeMap<u64, Option<Lag>> {
+        let at_most = |lag: Lag| Lag { bytes: lag.bytes + recent_bytes, ..lag };
         let measured = |id: u64, told: Condition| match self.progress.get(&id) {
             Some(own) => own.behind.map(|(_, lag)| lag),
-            // The report lacks the writes since it was made.
-            None if told.state == State::Silent => {
-                told.lag.into_iter().chain(self.last_lags.get(&id).copied()).max_by_key(|lag| lag.bytes)
-            }
-            None => told.lag,
+            // The lag of a silent member only grows, even if the reports stop.
+            None if told.state == State::Silent => told
+                .lag
+                .map(at_most)
+                .into_iter()
+                .chain(self.last_lags.get(&id).copied())
+                .max_by_key(|lag| lag.bytes),
+            None => told.lag.map(at_most),
         };
         self.assessment().members.into_iter().map(|(id, told)| (id, measured(id, told))).collect()
     }

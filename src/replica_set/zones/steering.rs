@@ -20,6 +20,8 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
     let mut steering =
         Steering { followed: handlers.node.topology().stored_zones().policy.revision, ..Steering::default() };
     let mut reporter = Reporter::new(steering.followed);
+    // The length of the log in the last two rounds, which is how old a report can be.
+    let mut log_bytes = [handlers.node.stats().log_bytes; 2];
     loop {
         reporter.follow_recovery(&handlers);
         ticks(REPORT_EVERY).await;
@@ -37,14 +39,12 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
                 tracing::debug!("the zones of the members are not stored yet: {error}");
             }
         }
-        let facts = handlers.facts();
-        handlers.last_lags.note(&facts.measured_lags(), &handlers.node.stats());
+        // In this order a concurrent write is counted twice, and not missed.
+        let (stats, facts) = (handlers.node.stats(), handlers.facts());
+        handlers.last_lags.note(&facts.measured_lags(stats.log_bytes.saturating_sub(log_bytes[0])), &stats);
+        log_bytes = [log_bytes[1], stats.log_bytes];
         if handlers.is_primary() && handlers.consensus.has_history() {
-            handlers.last_lags.assume_worst(
-                facts.unmeasured(),
-                handlers.node.uptime(),
-                &handlers.node.stats(),
-            );
+            handlers.last_lags.assume_worst(facts.unmeasured(), handlers.node.uptime(), &stats);
         }
         steering.observe(&facts);
         reporter.follow_switch(&handlers, &facts);
