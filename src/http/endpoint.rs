@@ -93,7 +93,8 @@ pub(super) enum Subject {
 pub(super) enum Timeout {
     /// The deadline of an ordinary request.
     Request,
-    /// The same deadline, for a report that waits for other nodes. The slow log omits it, or an open dashboard would fill that log.
+    /// The deadline of an ordinary request, for a report that waits for other nodes. The slow log omits these reports, because an open
+    /// dashboard would fill it.
     Peers,
     /// The deadline of an export, which continues if the client disconnects.
     Export,

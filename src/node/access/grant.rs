@@ -4,7 +4,7 @@ use emberkeep_storage::Key;
 
 use crate::node::error::{Code, Error, Result};
 
-/// What a client may do. Each right includes those before it.
+/// The permission level of a client. Each right includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     /// See whether the server works. No key is needed.
@@ -39,7 +39,7 @@ impl Right {
     }
 }
 
-/// What a key allows.
+/// The role of an API key, and the data that the key may access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The name of the key.

@@ -150,7 +150,7 @@ fn append(
     let bytes = encoded.iter().map(|entry| entry.content_len()).sum();
     let begun = tokio::time::Instant::now();
     let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
-    // Whoever sees these entries as durable must also see that they have used the reserve.
+    // This store precedes the completion, so the primary never counts a reserve that durable entries have used.
     activity.reserved.store(ledger.reserved(), Ordering::Relaxed);
     if failure.is_none() {
         activity.sync_times.get().into_iter().for_each(|times| times.add_time(begun.elapsed()));

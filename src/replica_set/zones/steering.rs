@@ -39,7 +39,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
                 tracing::debug!("the zones of the members are not stored yet: {error}");
             }
         }
-        // In this order a concurrent write is counted twice, and not missed.
+        // The stats come first, so the lag may count a concurrent write twice, but never misses it.
         let (stats, facts) = (handlers.node.stats(), handlers.facts());
         handlers.last_lags.note(&facts.measured_lags(stats.log_bytes.saturating_sub(log_bytes[0])), &stats);
         log_bytes = [log_bytes[1], stats.log_bytes];
