@@ -62,12 +62,19 @@ class Switch:
         # Fill the backlog, and then leave no room for another key.
         source.ok(f"SET filler {'x' * 100000}; " * 12 + "DEL filler")
         source.ok("""EVAL "for i = 1, 1500 do redis.call('set', 'warm:' .. i, string.rep('x', 1000), 'ex', 9000) end" 0""")
+        self.writer = Writer(lambda: (client := Client(self.old.primary().port)) and client("AUTH pw") and client)
+        self.follower, self.evicted = None, set()
+        # The used memory includes buffers that Redis frees soon, so the first limit may evict nothing.
+        until(lambda: self.lower_limit(source) > 100)
+
+    def lower_limit(self, source):
+        """Returns the number of warm keys that are evicted by now."""
         info = dict(line.split(":", 1) for line in source("INFO memory").split("\r\n") if ":" in line)
         for node in self.old.nodes:
             self.old.client(node).ok(f"CONFIG SET maxmemory {int(info['used_memory']) - 200000}")
-        self.writer = Writer(lambda: (client := Client(self.old.primary().port)) and client("AUTH pw") and client)
         self.writer.advances()
-        self.follower, self.evicted = None, {f"warm:{number}" for number in range(1, 1501)} - set(source("KEYS warm:*"))
+        self.evicted = {f"warm:{number}" for number in range(1, 1501)} - set(source("KEYS warm:*"))
+        return len(self.evicted)
 
     def target(self):
         return self.old.client(self.new)
