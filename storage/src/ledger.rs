@@ -51,7 +51,8 @@ use crate::{
         file_name::{self, SET_DIR, SET_STATES},
         ledger::{
             ENTRY_LEN_MAX, LEDGER_HEADER_LEN, LedgerHeader, RECORD_ALIGN, RECORD_SLACK_BYTES, RecordHeader,
-            STATE_LEN_MAX, State, borrowed_record_len, decode_record, encode_borrowed_record, reserve_len,
+            SEGMENT_BYTES, STATE_LEN_MAX, State, borrowed_record_len, decode_record, encode_borrowed_record,
+            reserve_len,
         },
     },
     halt::Halt,
@@ -62,8 +63,6 @@ use crate::{
     wal::{blocks::Blocks, segment::Spare},
 };
 
-/// Length of a segment. A longer record gets a segment of its own.
-const SEGMENT_BYTES: u64 = 16 << 20;
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
 const FILES_MIN: usize = 5;
 /// With this much free space, the segments of earlier starts do not reduce the reserve.

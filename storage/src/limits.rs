@@ -14,6 +14,14 @@ pub const CONFIG_LEN_MAX: usize = 256 << 10;
 pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 /// The largest staging buffer that can be set.
 pub const STAGING_LEN_MAX: u64 = 1 << 30;
+
+/// The staging buffer of the server, which has no setting for it.
+pub(crate) const STAGING_LEN_DEFAULT: u64 = 16 << 20;
+
+/// The bytes that may be staged when a frame of over half the buffer is admitted.
+pub(crate) const fn staged_before_long_frame(staging_bytes: u64) -> u64 {
+    staging_bytes / 4
+}
 /// The latest deadline, in milliseconds since 1970: 48 bits, which is the year 10889. A later one in
 /// a request, a log or a snapshot counts as this.
 pub const DEADLINE_MAX: u64 = (1 << 48) - 1;

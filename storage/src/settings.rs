@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{Error, Result},
-    limits::{KEY_LEN_MAX, SEGMENT_LEN_MAX, STAGING_LEN_MAX, VALUE_LEN_MAX},
+    limits::{KEY_LEN_MAX, SEGMENT_LEN_MAX, STAGING_LEN_DEFAULT, STAGING_LEN_MAX, VALUE_LEN_MAX},
 };
 
 /// When a write is acknowledged, unless the request asks for another [`Level`].
@@ -239,7 +239,7 @@ impl Settings {
             max_value_bytes: 16 << 20,
             segment_bytes: 64 << 20,
             first_segment_bytes: 4 << 20,
-            staging_bytes: 16 << 20,
+            staging_bytes: STAGING_LEN_DEFAULT,
             checkpoint_bytes: 256 << 20,
             max_replay_bytes: 2 << 30,
             replica_log_bytes: 1 << 30,

@@ -48,7 +48,10 @@ use super::{
     checksum::{Salt, crc32},
     reader::Reader,
 };
-use crate::lsn::LogPosition;
+use crate::{
+    limits::{STAGING_LEN_DEFAULT, staged_before_long_frame},
+    lsn::LogPosition,
+};
 
 /// Length of the header of a segment: the first record starts here.
 pub const LEDGER_HEADER_LEN: usize = 40;
@@ -56,10 +59,12 @@ pub const LEDGER_HEADER_LEN: usize = 40;
 pub const RECORD_ALIGN: usize = 8;
 /// The longest entry.
 pub const ENTRY_LEN_MAX: usize = 1 << 30;
+/// Length of a segment. A longer record gets a segment of its own.
+pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 /// A longer write may not fit into a segment, so members reserve a file for it.
-pub const LONG_WRITE_BYTES: u64 = 12 << 20;
-/// The bytes of other writes that may share a record with a long one: a quarter of the server's staging buffer.
-pub(crate) const RECORD_SLACK_BYTES: u64 = 4 << 20;
+pub const LONG_WRITE_BYTES: u64 = SEGMENT_BYTES - RECORD_SLACK_BYTES;
+/// The bytes of other writes that may share a record with a long one.
+pub(crate) const RECORD_SLACK_BYTES: u64 = staged_before_long_frame(STAGING_LEN_DEFAULT);
 /// The longest content of the state.
 pub const STATE_LEN_MAX: usize = 1 << 20;
 

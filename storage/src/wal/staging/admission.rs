@@ -21,6 +21,7 @@ use std::task::Waker;
 use crate::{
     error::{Error, ErrorKind, Result},
     format::{frame, segment::SEGMENT_HEADER_LEN},
+    limits::staged_before_long_frame,
     wal::{config::Config, staging::group::MARK_FRAME_LEN},
 };
 
@@ -166,7 +167,8 @@ impl Admission {
         let bytes = frame + extra + 2 * MARK_FRAME_LEN;
         let queued = self.reserved + queued;
         // A long frame may overfill the buffer. It must not wait for an empty one, which a steady load never leaves.
-        let ahead_max = if frame > self.staging_bytes / 2 { self.staging_bytes / 4 } else { 0 };
+        let ahead_max =
+            if frame > self.staging_bytes / 2 { staged_before_long_frame(self.staging_bytes) } else { 0 };
         if queued > ahead_max && queued + bytes > self.staging_bytes {
             return Err(overloaded("staging buffer"));
         }
