@@ -25,6 +25,8 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
     loop {
         reporter.follow_recovery(&handlers);
         ticks(REPORT_EVERY).await;
+        let reported_at = log_bytes[0];
+        log_bytes = [log_bytes[1], handlers.node.stats().log_bytes];
         let (zones, stored) = (handlers.layout().zones, handlers.node.topology().stored_zones());
         if zones.is_empty() && stored.is_empty() {
             continue;
@@ -41,8 +43,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
         }
         // The stats come first, so the lag may count a concurrent write twice, but never misses it.
         let (stats, facts) = (handlers.node.stats(), handlers.facts());
-        handlers.last_lags.note(&facts.measured_lags(stats.log_bytes.saturating_sub(log_bytes[0])), &stats);
-        log_bytes = [log_bytes[1], stats.log_bytes];
+        handlers.last_lags.note(&facts.measured_lags(stats.log_bytes.saturating_sub(reported_at)), &stats);
         if handlers.is_primary() && handlers.consensus.has_history() {
             handlers.last_lags.assume_worst(facts.unmeasured(), handlers.node.uptime(), &stats);
         }
