@@ -14,8 +14,8 @@ use crate::{name, settings::ROWS};
 /// The variables that the server or a tool reads besides the settings, without the prefix.
 const OTHERS: [&str; 8] =
     ["ADMIN_KEY", "CLIENT_CERT", "CLIENT_KEY", "KEY", "LOG", "PEER_KEY", "SECOND_PEER_KEY", "URL"];
-/// Likely guesses whose nearest name would be the wrong one.
-const GUESSES: [(&str, &str); 3] = [("API_KEY", "KEY"), ("CAPACITY", "MAX_ITEMS"), ("HTTP_PORT", "PORT")];
+/// Likely guesses whose nearest name would be the wrong one. The aliases of a settings file count too.
+const GUESSES: [(&str, &str); 2] = [("api-key", "key"), ("http-port", "port")];
 /// The beginnings of the variables that only this program and its tests set. They are never suggested.
 const INTERNAL: [&str; 3] = ["DEV_PARENT", "RECOVERY_MANDATE", "TEST_"];
 
@@ -63,9 +63,10 @@ fn warning(variable: &str, value: &str) -> Option<String> {
         return None;
     }
     let nearest = sources::nearest(known.iter().map(String::as_str), &given.to_uppercase())?;
-    let guessed =
-        GUESSES.into_iter().find_map(|(guess, name)| guess.eq_ignore_ascii_case(given).then_some(name));
-    let nearest = guessed.or(typo_of(given)).unwrap_or(nearest);
+    let guessed = GUESSES.into_iter().chain(sources::ALIASES).find_map(|(guess, name)| {
+        sources::variable_suffix(guess).eq_ignore_ascii_case(given).then(|| sources::variable_suffix(name))
+    });
+    let nearest = guessed.as_deref().or(typo_of(given)).unwrap_or(nearest);
     Some(format!(
         "the unknown variable {} is ignored, did you mean {}_{nearest}?",
         secrets::name_only(variable),

@@ -20,7 +20,7 @@ use crate::{
 /// Other environment variables that are read, and their flags.
 const OTHER_NAMES: [(&str, &str); 2] = [("CACHE_PORT", "port"), ("CACHE_PEERS", "peers")];
 /// Other names in a file, and their flags.
-const ALIASES: [(&str, &str); 2] = [("max-size-bytes", "max-memory"), ("capacity", "max-items")];
+pub(super) const ALIASES: [(&str, &str); 2] = [("max-size-bytes", "max-memory"), ("capacity", "max-items")];
 /// The most characters of a name, or of a value, that an error repeats.
 const SHOWN_MAX: usize = 200;
 /// The setting whose value is never shown.
