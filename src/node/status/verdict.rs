@@ -225,8 +225,8 @@ fn of_other_set(number: u16, state: Option<&SetState>) -> Option<Finding> {
 /// The health check `memory` of another set, which warns before that set refuses writes.
 fn of_other_memory(number: u16, state: &SetState) -> Option<Finding> {
     let (bytes, max) = (state.memory.unevictable_bytes, state.memory.max_bytes?);
-    let why = format!("nearly full of entries that cannot be evicted, bytes={bytes} max={max}");
     (state.writes && nearly_fills(bytes, max)).then(|| {
+        let why = format!("nearly full of entries that cannot be evicted, bytes={bytes} max={max}");
         of_check("memory", Status::Warn, &why).relayed(reporter(state), &format!("replica set {number}"))
     })
 }
