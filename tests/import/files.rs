@@ -143,12 +143,16 @@ fn a_file_that_cannot_be_read_to_its_end_changes_nothing() {
 /// after every number of commands below that of the keys.
 #[test]
 fn an_import_of_a_file_continues_after_sampled_cuts() {
+    super::in_lanes(cut_and_continue);
+}
+
+fn cut_and_continue(lane: usize, lanes: usize) {
     let names: Vec<String> = (0..1200).map(|n| format!("key:{n}")).collect();
     let entries: Vec<(u32, &str)> =
         names.iter().enumerate().map(|(n, name)| (n as u32 / 700, &**name)).collect();
     let place = Place::new();
     for file in write_both(place.site.dir(), &entries) {
-        for cut_after in sized((100..1200).step_by(150), (0..1200).step_by(1)) {
+        for cut_after in sized((100..1200).step_by(150), (lane..1200).step_by(lanes)) {
             place.reset();
             let import = || Run::of(place.command(file).arg("--retries=0"));
             (place.target.lock().cut_after, place.target.lock().stays_down) = (Some(cut_after), true);

@@ -141,11 +141,25 @@ fn a_database_and_a_pattern_can_be_chosen() {
 /// The full size cuts after every command.
 #[test]
 fn after_sampled_cuts_the_same_command_goes_on() {
+    in_lanes(cut_and_continue);
+}
+
+/// Runs `cuts(lane, lanes)` in several threads at the full size, because an import mostly waits.
+fn in_lanes(cuts: fn(usize, usize)) {
+    let lanes = sized(1, 8);
+    thread::scope(|scope| {
+        for lane in 0..lanes {
+            scope.spawn(move || cuts(lane, lanes));
+        }
+    });
+}
+
+fn cut_and_continue(lane: usize, lanes: usize) {
     let place = Place::filled();
     place.import(&[]).is(0, &[]);
     for (cut, commands) in [&place.source, &place.target].map(|fake| (fake, fake.lock().seen.len())) {
         // Before the source has reported its databases, there is no progress to keep.
-        for cut_after in (4..commands).step_by(sized(commands / 5, 1)) {
+        for cut_after in (4 + lane..commands).step_by(sized(commands / 5, lanes)) {
             place.reset();
             (cut.lock().cut_after, cut.lock().stays_down) = (Some(cut_after), true);
             place.import(&["--retries=0"]).is(5, &[]);
