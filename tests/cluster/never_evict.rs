@@ -264,3 +264,15 @@ fn a_set_that_was_drained_before_the_upgrade_protects_when_the_autoscaler_recall
     assert_ne!(cluster[1].json("/v1/stats")["entries"]["items"], 0);
     assert_eq!(sessions_after_flood(&cluster[0]), SESSIONS);
 }
+
+#[test]
+fn startup_warns_of_settings_that_make_protected_keys_expire() {
+    const WARNING: &str = "also make protected keys expire";
+    for flag in ["--max-age=1h", "--default-ttl=1h"] {
+        Node::start(&[FLAG, flag]).says(WARNING);
+    }
+    let node = Node::start(&[FLAG]);
+    // The summary has this line after the warning.
+    node.says("compression");
+    assert!(!node.output().contains(WARNING));
+}
