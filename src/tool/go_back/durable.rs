@@ -40,10 +40,13 @@ fn catch_up(node: &mut Connection, goals: &[Head]) -> Result<(), Trouble> {
     loop {
         let info = node.text("INFO", "replication")?;
         let head = Head::parse(&info);
-        if goals.iter().any(|goal| goal.history == head.history && goal.offset <= head.offset) {
+        let goal = goals.iter().find(|goal| goal.history == head.history);
+        if goal.is_some_and(|goal| goal.offset <= head.offset) {
             return Ok(());
         }
-        if head.offset != progress.0 || field(&info, "master_sync_in_progress") == Some("1") {
+        // After a failover the offset grows too, but in a stream that never reaches the goal.
+        let has_advanced = goal.is_some() && head.offset != progress.0;
+        if has_advanced || field(&info, "master_sync_in_progress") == Some("1") {
             progress = (head.offset, Instant::now());
         }
         if head.is_primary || progress.1.elapsed() > STALL_MAX {

@@ -98,6 +98,19 @@ def test_a_suspended_copy_neither_writes_nor_fences_after_another_has_completed(
     assert old.client()("MGET 1 extra") == ["new", "1"] and takes_writes(old.client())
 
 
+def test_a_copy_fails_if_a_replica_has_left_for_another_primary(site):
+    old, _, proxy = stopped(site)
+    # The pings advance the offset of the replica.
+    other, replica = site.redis("valkey", "--repl-ping-replica-period 1"), site.redis("valkey", f"--replicaof 127.0.0.1 {old.port}")
+    until(lambda: "state=online" in old.client()("INFO replication"))
+    proxy.hold(nth(3, b"SCAN"))
+    tool = back(site, proxy, old, "--copy")
+    assert proxy.reached.wait(60)
+    replica.client().ok(f"REPLICAOF 127.0.0.1 {other.port}")
+    proxy.released.set()
+    tool.ends(5, "does not get the copy from its primary")
+
+
 def test_an_interrupted_copy_fences_redis(site):
     old, _, proxy = stopped(site)
     proxy.hold(nth(3, b"SCAN"))
