@@ -174,6 +174,8 @@ impl Deployment {
                     finding["level"] == "ok"
                         || finding["level"] == "note"
                         || finding.to_string().contains("its zone setting")
+                        // The warning about the disk outlasts the repair.
+                        || finding.to_string().contains("has damaged a file. It is repaired")
                 };
                 verdict["survives_failures"] == 1
                     && verdict["findings"].as_array().unwrap().iter().all(is_minor)
