@@ -131,6 +131,17 @@ const ROUNDING_MS: i64 = 2;
 /// Attempts to read both clocks without being interrupted in between.
 const READ_ATTEMPTS: usize = 4;
 
+/// Reads the wall clock and the monotonic clock. A pause between them would shift every stored deadline, so it causes a retry.
+fn read_together(clock: &dyn Clock) -> (UnixMillis, Duration) {
+    let mut attempts = 1..READ_ATTEMPTS;
+    loop {
+        let (before, wall, after) = (clock.monotonic(), clock.wall(), clock.monotonic());
+        if after.saturating_sub(before) <= Duration::from_millis(1) || attempts.next().is_none() {
+            return (wall, after);
+        }
+    }
+}
+
 impl Clone for Timeline {
     fn clone(&self) -> Self {
         Timeline {
@@ -148,11 +159,10 @@ impl Timeline {
     /// Starts at the wall clock, or at `floor` if that is later: time never goes back behind the last
     /// time in the log.
     pub fn start(clock: Arc<dyn Clock>, floor: UnixMillis) -> Self {
-        let start_wall = AtomicU64::new(clock.wall().max(floor).0);
-        let start_monotonic = clock.monotonic();
+        let (wall, start_monotonic) = read_together(&*clock);
         Timeline {
             clock,
-            start_wall,
+            start_wall: wall.max(floor).0.into(),
             start_monotonic,
             ahead_ms: AtomicI64::new(0),
             floor,
@@ -247,10 +257,17 @@ mod tests {
     }
 
     #[test]
+    fn an_interrupted_start_shifts_no_stored_deadline() {
+        let deadline = UnixMillis(1_700_000_100_000);
+        for readings in 0..100 {
+            let timeline = Timeline::start(Arc::new(Uneven(readings.into())), UnixMillis(0));
+            assert_eq!(timeline.moment().to_system(deadline), deadline, "after {readings} readings");
+        }
+    }
+
+    #[test]
     fn an_instant_is_read_back_as_it_was_written_while_nobody_sets_a_clock() {
         let timeline = Timeline::start(Arc::new(Uneven::default()), UnixMillis(0));
-        // The first reading may find out that the start itself was interrupted.
-        timeline.moment();
         let instant = UnixMillis(1_700_000_100_000);
         let deadline = timeline.moment().to_engine(instant);
         for _ in 0..10_000 {
