@@ -22,6 +22,7 @@ pub(crate) const STAGING_LEN_DEFAULT: u64 = 16 << 20;
 pub(crate) const fn staged_before_long_frame(staging_bytes: u64) -> u64 {
     staging_bytes / 4
 }
+
 /// The latest deadline, in milliseconds since 1970: 48 bits, which is the year 10889. A later one in
 /// a request, a log or a snapshot counts as this.
 pub const DEADLINE_MAX: u64 = (1 << 48) - 1;

@@ -25,12 +25,8 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
     loop {
         reporter.follow_recovery(&handlers);
         ticks(REPORT_EVERY).await;
-        let reported_at = log_bytes[0];
-        log_bytes = [log_bytes[1], handlers.node.stats().log_bytes];
         let (zones, stored) = (handlers.layout().zones, handlers.node.topology().stored_zones());
-        if zones.is_empty() && stored.is_empty() {
-            continue;
-        }
+        let has_zones = !zones.is_empty() || !stored.is_empty();
         if handlers.is_primary() && zones != stored.members {
             let node = handlers.node.clone();
             if let Err(error) = run_blocking(move || {
@@ -41,8 +37,13 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
                 tracing::debug!("the zones of the members are not stored yet: {error}");
             }
         }
-        // The stats come first, so the lag may count a concurrent write twice, but never misses it.
-        let (stats, facts) = (handlers.node.stats(), handlers.facts());
+        // The stats precede the facts, so the lag may count a concurrent write twice, but never misses it.
+        let (stats, reported_at) = (handlers.node.stats(), log_bytes[0]);
+        log_bytes = [log_bytes[1], stats.log_bytes];
+        if !has_zones {
+            continue;
+        }
+        let facts = handlers.facts();
         handlers.last_lags.note(&facts.measured_lags(stats.log_bytes.saturating_sub(reported_at)), &stats);
         if handlers.is_primary() && handlers.consensus.has_history() {
             handlers.last_lags.assume_worst(facts.unmeasured(), handlers.node.uptime(), &stats);
