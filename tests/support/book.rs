@@ -10,6 +10,7 @@ use super::{
     Endpoint, ReplyExt,
     client::Reply,
     endpoint::{Header, Http, ONE, key_target},
+    lanes::in_parts,
     wait::wait_for,
 };
 
@@ -181,14 +182,20 @@ impl Book {
     #[track_caller]
     pub fn wait_on(&self, at: Endpoint) {
         assert!(!self.possible.is_empty(), "nothing was written");
-        let (mut client, what) = (at.client(), format!("replication to {}", at.url()));
+        let what = format!("replication to {}", at.url());
         // A key that may be absent comes last, because a node that lags would pass that check.
         let (present, others): (Vec<_>, Vec<_>) = self.possible.keys().partition(|key| self.is_present(key));
-        for key in present.into_iter().chain(others) {
-            wait_for(&what, || {
-                self.judge(key, &client.ask("GET", &key_target(key), &[ONE], b"").map_err(|e| e.to_string())?)
-            });
-        }
+        let wait_for_keys = |keys: &[&String]| {
+            let mut client = at.client();
+            for key in keys {
+                wait_for(&what, || {
+                    let read = client.ask("GET", &key_target(key), &[ONE], b"");
+                    self.judge(key, &read.map_err(|e| e.to_string())?)
+                });
+            }
+        };
+        in_parts(&present, wait_for_keys);
+        in_parts(&others, wait_for_keys);
     }
 }
 

@@ -17,6 +17,7 @@ pub mod disk;
 pub mod endpoint;
 pub mod faults;
 pub mod lan;
+pub mod lanes;
 pub mod load;
 pub mod node;
 pub mod ports;

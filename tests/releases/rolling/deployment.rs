@@ -12,9 +12,12 @@ use serde_json::Value;
 
 use super::elements::{self, Added};
 use crate::support::{
-    Cluster, Load, Node, ReplyExt, Security, Site, Writer,
+    Book, Cluster, Endpoint, Load, Node, ReplyExt, Security, Site, Writer,
+    book::Ack,
     endpoint::{ALL, Header, ONE, QUORUM, key_target},
+    lanes::in_parts,
     wait::{wait_for, wait_up_to},
+    wire::Client,
     writer::PAUSE,
 };
 
@@ -195,24 +198,18 @@ impl Deployment {
         self.settle();
         let book = self.strings.book();
         println!("verifying {} strings and {} elements", book.acknowledged.len(), self.added.len());
-        let mut redis = Vec::from_iter(self.nodes.iter().map(|node| node.connect()));
-        redis.iter_mut().for_each(|connection| drop(connection.say("READONLY")));
-        self.added.iter().for_each(|added| added.wait_on_one_set(&mut redis));
-        let mut http = Vec::from_iter(self.nodes.iter().map(|node| node.client()));
-        for (number, ack) in book.acknowledged.iter().enumerate() {
-            let set = wait_for(&ack.key, || {
-                let mut replies = redis.iter_mut().step_by(3).map(|first| first.run(&["EXISTS", &ack.key]));
-                replies.position(|reply| !reply.is_error()).ok_or("all sets redirect")
-            });
-            for node in members(set).into_iter().chain([number % http.len()]) {
-                let what = format!("{} on node{node}", ack.key);
-                let read = wait_for(&what, || http[node].ok("GET", &key_target(&ack.key), &[ONE], b""));
-                assert!(ack.version.is_some(), "{what}");
-                book.judge(&ack.key, &read).expect(&what);
-            }
-        }
+        let (book, nodes) = (&*book, self.endpoints());
+        in_parts(&self.added, |added| {
+            let mut redis = readers(&nodes);
+            added.iter().for_each(|added| added.wait_on_one_set(&mut redis));
+        });
+        in_parts(&book.acknowledged, |acks| verify_strings(book, acks, &nodes));
         // Also checks the refused writes, which must be absent.
         book.wait_on(self.nodes[0].at);
+    }
+
+    pub fn endpoints(&self) -> Vec<Endpoint> {
+        self.nodes.iter().map(|node| node.at).collect()
     }
 
     fn wait_for_load(&self) {
@@ -270,6 +267,29 @@ impl Deployment {
                 let reply = client.ok("PUT", &key_target(&key), &[level], &value);
                 reply.map(|reply| self.strings.book().record(&key, Some(&value), &Ok(reply)))
             });
+        }
+    }
+}
+
+/// One Redis connection to each node, on which a follower serves reads itself.
+fn readers(nodes: &[Endpoint]) -> Vec<Client> {
+    let mut redis = Vec::from_iter(nodes.iter().map(|node| node.connect()));
+    redis.iter_mut().for_each(|connection| drop(connection.say("READONLY")));
+    redis
+}
+
+fn verify_strings(book: &Book, acks: &[Ack], nodes: &[Endpoint]) {
+    let (mut redis, mut http) = (readers(nodes), Vec::from_iter(nodes.iter().map(|node| node.client())));
+    for (number, ack) in acks.iter().enumerate() {
+        let set = wait_for(&ack.key, || {
+            let mut replies = redis.iter_mut().step_by(3).map(|first| first.run(&["EXISTS", &ack.key]));
+            replies.position(|reply| !reply.is_error()).ok_or("all sets redirect")
+        });
+        for node in members(set).into_iter().chain([number % http.len()]) {
+            let what = format!("{} on node{node}", ack.key);
+            let read = wait_for(&what, || http[node].ok("GET", &key_target(&ack.key), &[ONE], b""));
+            assert!(ack.version.is_some(), "{what}");
+            book.judge(&ack.key, &read).expect(&what);
         }
     }
 }

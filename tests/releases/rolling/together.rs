@@ -18,9 +18,9 @@ use super::{
     release,
 };
 use crate::support::{
-    Cluster, Endpoint, Node, budget,
+    Cluster, Node, budget,
     endpoint::ALL,
-    faults::FAULTS,
+    faults::{FAULTS, Fault},
     process::binary,
     security::ADMIN_KEY,
     size::{number, seed},
@@ -62,11 +62,11 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
 
     announce("the faults");
     let jobs = Jobs::start(&cluster.nodes, "faults", USER);
-    let guests = cluster.suffer(&jobs);
+    let (guests, damaged) = cluster.suffer(&jobs);
 
     announce("a third set");
     cluster.pause_between_writes(PAUSE);
-    cluster.add_set();
+    cluster.add_set(&damaged);
     jobs.wait_for_progress();
     cluster.check_features();
     cluster.check_format4(&guests);
@@ -126,10 +126,6 @@ impl Deployment {
         }
     }
 
-    fn endpoints(&self) -> Vec<Endpoint> {
-        self.nodes.iter().map(|node| node.at).collect()
-    }
-
     /// There is one guest for each round of faults.
     fn check_format4(&self, guests: &[Guest]) {
         let nodes = self.endpoints();
@@ -138,8 +134,10 @@ impl Deployment {
         guests.iter().for_each(|guest| guest.expect_refusals(&nodes));
     }
 
-    /// Each fault meets full sets, a large write and a revocation. Returns the revoked guests.
-    fn suffer(&mut self, jobs: &Jobs) -> Vec<Guest> {
+    /// Each fault meets full sets, a large write and a revocation. Returns the revoked guests, and the paths that were
+    /// damaged on running nodes.
+    fn suffer(&mut self, jobs: &Jobs) -> (Vec<Guest>, Vec<String>) {
+        let mut damaged = Vec::new();
         let (mut random, mut guests, nodes) = (Random::new(seed()), Vec::new(), self.endpoints());
         let end = Instant::now() + Duration::from_secs(number("EMBERKEEP_TOGETHER_SECONDS").unwrap_or(0));
         for round in (0..).take_while(|round| *round < FAULTS.len() || Instant::now() < end) {
@@ -152,20 +150,26 @@ impl Deployment {
                 scope.spawn(|| guest.revoke(&nodes));
                 fault.inject(&mut self.nodes, node, &mut random);
             });
+            if let Fault::LiveDamage(prefix) = fault {
+                damaged.push(format!("node{node}/{prefix}"));
+            }
             let begun = Instant::now();
-            self.wait_until_whole();
+            self.wait_until_whole(&damaged);
             println!("whole after {:.1?}", begun.elapsed());
             jobs.wait_for_progress();
             format4::expect_large(&nodes, round);
             guest.expect_refusals(&nodes);
             guests.push(guest);
         }
-        guests
+        (guests, damaged)
     }
 
     /// A write at `ALL` comes first, because a verdict may be ten seconds old. The lead returns to its zone only after a minute,
-    /// so that may happen during the next fault.
-    fn wait_until_whole(&mut self) {
+    /// so that may happen during the next fault. The warning about a `damaged` path outlasts its repair.
+    fn wait_until_whole(&mut self, damaged: &[String]) {
+        let is_repair = |finding: &str| {
+            finding.contains("It is repaired") && damaged.iter().any(|path| finding.contains(path))
+        };
         for node in 0..self.nodes.len() {
             self.write(node, ALL, 1, 100);
             self.nodes[node].wait_json(PATIENCE, "/health", "a whole cluster", |health| {
@@ -174,8 +178,7 @@ impl Deployment {
                     finding["level"] == "ok"
                         || finding["level"] == "note"
                         || finding.to_string().contains("its zone setting")
-                        // The warning about the disk outlasts the repair.
-                        || finding.to_string().contains("has damaged a file. It is repaired")
+                        || is_repair(&finding.to_string())
                 };
                 verdict["survives_failures"] == 1
                     && verdict["findings"].as_array().unwrap().iter().all(is_minor)
@@ -183,11 +186,11 @@ impl Deployment {
         }
     }
 
-    fn add_set(&mut self) {
+    fn add_set(&mut self, damaged: &[String]) {
         self.nodes.plan_set(3, &[]);
         self.start_with_features(members(2));
         self.wait_for_share(2, SLOTS / 3);
-        self.wait_until_whole();
+        self.wait_until_whole(damaged);
     }
 
     /// Replaces all nodes. The first member of each new set has the restored data.
@@ -200,7 +203,7 @@ impl Deployment {
             self.nodes[3 * set].data_dir = self.nodes.site.path(&format!("restored/set-{}", set + 1));
             self.start_with_features(members(set));
         }
-        self.wait_until_whole();
+        self.wait_until_whole(&[]);
     }
 
     fn start_with_features(&mut self, set: [usize; 3]) {
