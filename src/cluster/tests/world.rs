@@ -135,10 +135,15 @@ impl World {
             let node = &cluster.node;
             let served =
                 || node.engine().scan(Cursor::START, Key::from(b""), 1 << 16).wait().unwrap().entries.len();
+            // A set that has left for good deletes nothing: if it was forgotten, its entries are the only copy.
+            let has_left = node.placement().is_some_and(|placement| {
+                !placement.map.sets.contains_key(&placement.own)
+                    && !node.topology().scaling().has_drained(placement.own)
+            });
             cluster.export.lock().is_none()
                 && !node.topology().throttle().is_on()
                 && node.placement().is_none_or(|placement| placement.frozen.is_empty())
-                && served() as u64 == node.stats().items
+                && served() as u64 == if has_left { 0 } else { node.stats().items }
         })
     }
 
