@@ -3,6 +3,7 @@
 use std::{thread, time::Duration};
 
 use emberkeep::tool::crash_test::random::Random;
+use serde_json::Value;
 
 use self::Fault::*;
 use super::{Cluster, Run, damage::corrupt, wait::wait_up_to};
@@ -73,5 +74,23 @@ impl Fault {
                 others(node).into_iter().for_each(|other| cluster[other].spawn());
             }
         }
+    }
+}
+
+/// The paths that were damaged on running nodes. The warning about such a disk outlasts the repair.
+#[derive(Default)]
+pub struct DamagedPaths(Vec<String>);
+
+impl DamagedPaths {
+    pub fn note(&mut self, fault: Fault, node: usize) {
+        if let LiveDamage(prefix) = fault {
+            self.0.push(format!("node{node}/{prefix}"));
+        }
+    }
+
+    /// Whether a finding of the verdict reports the repair of one of these paths.
+    pub fn is_repair(&self, finding: &Value) -> bool {
+        let text = finding.to_string();
+        text.contains("It is repaired") && self.0.iter().any(|path| text.contains(path))
     }
 }

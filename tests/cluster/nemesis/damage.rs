@@ -9,7 +9,7 @@ use emberkeep::tool::crash_test::random::Random;
 use super::witness;
 use crate::support::{
     Cluster, Writer,
-    faults::FAULTS,
+    faults::{DamagedPaths, FAULTS},
     node::DEFAULT_ELECTION_TIMEOUT,
     size::{number, seed},
     wait::TIMEOUT,
@@ -46,14 +46,25 @@ fn suffer(mut cluster: Cluster) {
     let writer = Writer::start("key", clients, &[], 4000);
     // Twenty writes a second in all.
     writer.load.set_pause(Duration::from_millis(50) * cluster.len() as u32);
+    let mut damaged = DamagedPaths::default();
     for round in (0..).take_while(|round| *round < FAULTS.len() || Instant::now() < end) {
         let fault = FAULTS[round % FAULTS.len()];
         let node = (3 * random.within(0..sets as u64) + random.within(0..3)) as usize;
         println!("{round}: {fault:?} on node{node}");
         fault.inject(&mut cluster, node, &mut random);
+        damaged.note(fault, node);
         let begun = Instant::now();
         for node in cluster.iter() {
-            node.wait_json(TIMEOUT, "/health", "a whole set", |health| health["verdict"]["level"] == "ok");
+            node.wait_json(TIMEOUT, "/health", "a whole set", |health| {
+                let verdict = &health["verdict"];
+                // Another set reports only its worst finding, so a repair could hide a missing member.
+                verdict["survives_failures"] == 1
+                    && verdict["findings"]
+                        .as_array()
+                        .unwrap()
+                        .iter()
+                        .all(|finding| finding["level"] == "ok" || damaged.is_repair(finding))
+            });
         }
         println!("whole after {:.1?}", begun.elapsed());
         // Ends a long run at the first wrong verdict.

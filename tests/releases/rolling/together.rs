@@ -20,7 +20,7 @@ use super::{
 use crate::support::{
     Cluster, Node, budget,
     endpoint::ALL,
-    faults::{FAULTS, Fault},
+    faults::{DamagedPaths, FAULTS},
     process::binary,
     security::ADMIN_KEY,
     size::{number, seed},
@@ -134,10 +134,9 @@ impl Deployment {
         guests.iter().for_each(|guest| guest.expect_refusals(&nodes));
     }
 
-    /// Each fault meets full sets, a large write and a revocation. Returns the revoked guests, and the paths that were
-    /// damaged on running nodes.
-    fn suffer(&mut self, jobs: &Jobs) -> (Vec<Guest>, Vec<String>) {
-        let mut damaged = Vec::new();
+    /// Each fault meets full sets, a large write and a revocation. Returns the revoked guests and the damaged paths.
+    fn suffer(&mut self, jobs: &Jobs) -> (Vec<Guest>, DamagedPaths) {
+        let mut damaged = DamagedPaths::default();
         let (mut random, mut guests, nodes) = (Random::new(seed()), Vec::new(), self.endpoints());
         let end = Instant::now() + Duration::from_secs(number("EMBERKEEP_TOGETHER_SECONDS").unwrap_or(0));
         for round in (0..).take_while(|round| *round < FAULTS.len() || Instant::now() < end) {
@@ -150,9 +149,7 @@ impl Deployment {
                 scope.spawn(|| guest.revoke(&nodes));
                 fault.inject(&mut self.nodes, node, &mut random);
             });
-            if let Fault::LiveDamage(prefix) = fault {
-                damaged.push(format!("node{node}/{prefix}"));
-            }
+            damaged.note(fault, node);
             let begun = Instant::now();
             self.wait_until_whole(&damaged);
             println!("whole after {:.1?}", begun.elapsed());
@@ -165,11 +162,8 @@ impl Deployment {
     }
 
     /// A write at `ALL` comes first, because a verdict may be ten seconds old. The lead returns to its zone only after a minute,
-    /// so that may happen during the next fault. The warning about a `damaged` path outlasts its repair.
-    fn wait_until_whole(&mut self, damaged: &[String]) {
-        let is_repair = |finding: &str| {
-            finding.contains("It is repaired") && damaged.iter().any(|path| finding.contains(path))
-        };
+    /// so that may happen during the next fault.
+    fn wait_until_whole(&mut self, damaged: &DamagedPaths) {
         for node in 0..self.nodes.len() {
             self.write(node, ALL, 1, 100);
             self.nodes[node].wait_json(PATIENCE, "/health", "a whole cluster", |health| {
@@ -178,7 +172,7 @@ impl Deployment {
                     finding["level"] == "ok"
                         || finding["level"] == "note"
                         || finding.to_string().contains("its zone setting")
-                        || is_repair(&finding.to_string())
+                        || damaged.is_repair(finding)
                 };
                 verdict["survives_failures"] == 1
                     && verdict["findings"].as_array().unwrap().iter().all(is_minor)
@@ -186,7 +180,7 @@ impl Deployment {
         }
     }
 
-    fn add_set(&mut self, damaged: &[String]) {
+    fn add_set(&mut self, damaged: &DamagedPaths) {
         self.nodes.plan_set(3, &[]);
         self.start_with_features(members(2));
         self.wait_for_share(2, SLOTS / 3);
@@ -203,7 +197,7 @@ impl Deployment {
             self.nodes[3 * set].data_dir = self.nodes.site.path(&format!("restored/set-{}", set + 1));
             self.start_with_features(members(set));
         }
-        self.wait_until_whole(&[]);
+        self.wait_until_whole(&DamagedPaths::default());
     }
 
     fn start_with_features(&mut self, set: [usize; 3]) {
