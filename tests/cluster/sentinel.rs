@@ -58,7 +58,8 @@ fn clients_find_the_primary_at_any_node_and_hear_of_the_next_one() {
     assert_eq!(set[old].connect().say("ROLE").items()[0].text(), "slave");
     let mut client = set[new].connect();
     assert_eq!(client.say("WAIT 2 30000").int(), 2);
-    assert!(client.say("INFO replication").text().contains("connected_slaves:2"));
+    // The list of silent members is refreshed periodically, so it may lag behind an acknowledgement.
+    eventually(|| client.say("INFO replication").text().contains("connected_slaves:2"));
 }
 
 #[test]
