@@ -179,3 +179,13 @@ fn http_shows_the_entries_in_pages_that_trimming_does_not_shift() {
     let empty = page("empty");
     assert_eq!((&empty["elements"], &empty["complete"]), (&json!([]), &json!(true)));
 }
+
+#[test]
+fn xread_of_the_last_entry_skips_deleted_ones() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    tell(&mut client, "XADD s 1 f a | XADD s 2 f b | XADD s 3 f c | XDEL s 3");
+    assert_eq!(client.say("XREAD STREAMS s +").to_string(), r#"[["s", [["2-0", ["f", "b"]]]]]"#);
+    tell(&mut client, "XDEL s 1 2");
+    assert_eq!(client.say("XREAD STREAMS s +"), client.say("XREAD STREAMS s $"));
+}

@@ -79,7 +79,7 @@ const KNOWN: &[(&str, Rule)] = &[
 
 /// The known differences from Valkey, in the commands on collections.
 ///
-/// Two differences would change the contents, so `forms/collections.txt` names and avoids them.
+/// Some differences cannot be judged from one reply, so `forms/collections.txt` names and avoids them.
 const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
     (
         "Valkey keeps a score of -0 in large sets, and prints some scores with a digit more",
