@@ -2,12 +2,16 @@ use std::{sync::Arc, time::Duration};
 
 use super::*;
 use crate::{
-    Background, Components, Condition, Expiry, Fsync, Settings, Write,
+    AckBarrier, Background, Components, Condition, Expiry, Fsync, Settings, Write,
     random::Random,
     sim::{clock::SimClock, disk::SimDisk},
 };
 
 fn open(eviction: Eviction, max_items: u64) -> (Engine, SimClock) {
+    open_striped(eviction, max_items, None)
+}
+
+fn open_striped(eviction: Eviction, max_items: u64, stripes: Option<usize>) -> (Engine, SimClock) {
     let clock = SimClock::new();
     let components = Components {
         vfs: Arc::new(SimDisk::new()),
@@ -16,8 +20,13 @@ fn open(eviction: Eviction, max_items: u64) -> (Engine, SimClock) {
         background: Background::Manual,
         policy: None,
     };
-    let settings =
-        Settings { fsync: Fsync::Off, eviction, max_items: Some(max_items), ..Settings::new("/data") };
+    let settings = Settings {
+        fsync: Fsync::Off,
+        eviction,
+        max_items: Some(max_items),
+        stripes,
+        ..Settings::new("/data")
+    };
     (Engine::open(settings, components).unwrap(), clock)
 }
 
@@ -72,4 +81,27 @@ fn uniform_reads_hit_in_proportion_to_the_memory_under_every_policy() {
             .all(|(percent, factor)| (percent - 20.0 * factor).abs() <= 1.0);
         assert!(is_near, "{eviction:?} {predicted:?}");
     }
+}
+
+#[test]
+fn a_sampled_read_of_a_busy_stripe_is_retried_and_counts_no_miss() {
+    let (engine, _) = open_striped(Eviction::Lru, 100, Some(2));
+    run(&engine, 0..60, Expiry::Never);
+    let index = &engine.core.index;
+    let stripe_of = |key: &[u8; 8]| index.stripe_of(index.hash(Key::from(&key[..])));
+    let keys = || (0..60u64).map(u64::to_le_bytes);
+    let (low, high) = (keys().min_by_key(stripe_of).unwrap(), keys().max_by_key(stripe_of).unwrap());
+    assert!(stripe_of(&low) < stripe_of(&high));
+    assert!(engine.core.predictor.samples(rank(index.hash(Key::from(&low[..])))));
+    let misses = engine.stats().misses;
+
+    // A transaction cannot wait for a stripe below one that it holds, so its first attempt goes without.
+    let (mut busy, mut attempts) = (Some(index.lock(stripe_of(&low))), Vec::new());
+    let read = engine.transact(&mut AckBarrier::default(), |tx| {
+        attempts.push([high, low].map(|key| tx.get(Key::from(&key[..])).is_some()));
+        busy.take();
+        Ok::<_, ()>(())
+    });
+    assert!(read.is_ok());
+    assert_eq!((attempts, engine.stats().misses), (vec![[true, false], [true, true]], misses));
 }

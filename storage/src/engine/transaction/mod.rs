@@ -356,10 +356,16 @@ impl<'e> Transaction<'e> {
     }
 
     fn count_access(&mut self, key: Key<'_>, place: usize) {
+        // The work runs again. Until then a key whose stripe is busy only seems absent.
+        if self.locks.has_missed() {
+            return;
+        }
         let state = &self.overlay.states[place];
         self.core.count_read(key, state.value.is_some());
-        self.core
-            .sample_read(state.hash, || self.locks.stripe(state.stripe).sampled(state.before.as_ref()?.slot));
+        // Only an entry that was found proves that its stripe is locked.
+        self.core.sample_read(state.hash, || {
+            state.before.and_then(|before| self.locks.stripe(state.stripe).sampled(before.slot))
+        });
         if let Some(before) = &state.before {
             self.locks.stripe(state.stripe).hit(before.slot);
         }
