@@ -21,7 +21,12 @@ pub fn turn_on(nodes: &[Endpoint], megabytes: u64) {
         say(nodes, &format!("CONFIG SET {setting}"));
     }
     check_settings(nodes);
-    nodes.chunks(3).for_each(|set| say(set, &format!("CONFIG SET maxmemory {}mb", megabytes * 2 / 3 + 100)));
+    limit_memory(nodes, megabytes * 2 / 3 + 100);
+}
+
+/// Gives each set this limit.
+pub fn limit_memory(nodes: &[Endpoint], megabytes: u64) {
+    nodes.chunks(3).for_each(|set| say(set, &format!("CONFIG SET maxmemory {megabytes}mb")));
 }
 
 pub fn check_settings(nodes: &[Endpoint]) {

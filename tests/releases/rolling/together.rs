@@ -41,6 +41,8 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     let mut cluster = Deployment::start(2, &release());
     cluster.pause_between_writes(LONG_PAUSE);
     let megabytes = number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160);
+    // Release 0.2.0 can crash in a script while it samples reads, which it does when a set is almost half full.
+    format4::limit_memory(&cluster.endpoints(), 2 * megabytes + 100);
     cluster.fill(megabytes);
 
     announce("the upgrade, users, the tier and zones");
