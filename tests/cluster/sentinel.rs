@@ -112,6 +112,30 @@ fn a_primary_that_was_frozen_closes_its_connections_when_another_one_leads() {
 }
 
 /// Otherwise the next primary would evict the most popular entries.
+/// Otherwise its transaction would return to this follower forever, and never ask a sentinel again.
+#[test]
+fn a_follower_disconnects_redis_py_when_it_returns_to_end_a_watch() {
+    let set = Cluster::set(&[]);
+    let primary = set.primary();
+    let connect = |node: usize, library: &str| {
+        let mut client = set[node].connect();
+        assert_eq!(client.run(&["CLIENT", "SETINFO", "LIB-NAME", library]).text(), "OK");
+        client
+    };
+    let follower = (primary + 1) % 3;
+    for library in ["redis-py", "redis-py(django-redis_v6.0.0)"] {
+        let mut client = connect(follower, library);
+        for line in ["WATCH key", "UNWATCH", "MULTI", "UNWATCH", "EXEC"] {
+            assert!(!client.say(line).is_error(), "{line}");
+        }
+        client.send("UNWATCH\r\nPING\r\n");
+        assert!(client.is_closed(), "{library}");
+    }
+    // Some pools of other libraries send this before each use of a connection.
+    assert_eq!(connect(follower, "redis-rs").say("UNWATCH").text(), "OK");
+    assert_eq!(connect(primary, "redis-py").say("UNWATCH").text(), "OK");
+}
+
 #[test]
 fn followers_know_what_is_read_on_the_primary() {
     let set = Cluster::set(&["--eviction", "lfu"]);

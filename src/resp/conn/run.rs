@@ -261,9 +261,24 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     }
     if control.shared.node.role() == Role::Primary || control.shared.is_sentinel {
         Ok(())
+    } else if has_bypassed_sentinel(control.session, command) {
+        // Not an error reply, after which redis-py without Sentinel would leak the connection.
+        (control.session.is_silent, control.session.closing) = (true, true);
+        Err(Fail::READ_ONLY)
     } else {
         check_on_replica(control, command, args)
     }
+}
+
+/// Whether redis-py has reconnected only to end the watch of a connection that it has lost.
+///
+/// It connects to the same address, without asking Sentinel, and then retries its transaction on that connection. A replica
+/// refuses the transaction, so this repeats forever unless the `UNWATCH` fails.
+fn has_bypassed_sentinel(session: &Session, command: &Command) -> bool {
+    command.name == "unwatch"
+        && session.watched.is_none()
+        && session.queue.is_none()
+        && session.client.about().lib_name.starts_with("redis-py")
 }
 
 /// Whether a request is one by which clients find the primary. Those of `CLIENT` concern only their own connection.
