@@ -111,7 +111,6 @@ fn a_primary_that_was_frozen_closes_its_connections_when_another_one_leads() {
     all_name(&set, set.primary());
 }
 
-/// Otherwise the next primary would evict the most popular entries.
 /// Otherwise its transaction would return to this follower forever, and never ask a sentinel again.
 #[test]
 fn a_follower_disconnects_redis_py_when_it_returns_to_end_a_watch() {
@@ -136,6 +135,7 @@ fn a_follower_disconnects_redis_py_when_it_returns_to_end_a_watch() {
     assert_eq!(connect(primary, "redis-py").say("UNWATCH").text(), "OK");
 }
 
+/// Otherwise the next primary would evict the most popular entries.
 #[test]
 fn followers_know_what_is_read_on_the_primary() {
     let set = Cluster::set(&["--eviction", "lfu"]);
