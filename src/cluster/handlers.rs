@@ -578,7 +578,9 @@ impl Respond for Visitor {
                 RECOVER => {
                     self.cluster.take_recovery_step(decode(&request)?).await.map(|survivor| encode(&survivor))
                 }
-                STATE if request == OF_NODE => Ok(encode(&NodeReport::of(&self.cluster.node))),
+                STATE if request == OF_NODE => {
+                    Ok(encode(&NodeReport::of(&self.cluster.node, Address::to_name)))
+                }
                 STATE => Ok(encode(&self.cluster.node.monitor().set_state())),
                 // A newer release may have more requests.
                 _ => return Err(format!("{UNSUPPORTED}, kind={kind}")),

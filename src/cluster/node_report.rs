@@ -37,13 +37,13 @@ pub(super) struct NodeReport {
     /// The state of the node, for a row that no replica set judges.
     pub state: Option<String>,
     pub figures: Figures,
-    /// The address of each connected read replica, as in [`Address::to_name`], and its lag in milliseconds.
+    /// The address of each connected read replica, for [`Address::named`], and its lag in milliseconds.
     pub read_replicas: Vec<(String, Option<u64>)>,
 }
 
 impl NodeReport {
-    /// Waits for no disk and no other node.
-    pub fn of(node: &Node) -> NodeReport {
+    /// Waits for no disk and no other node. `name` prints the address of a read replica.
+    pub fn of(node: &Node, name: fn(&Address) -> String) -> NodeReport {
         let (is_primary, members) = (node.role() == Role::Primary, node.replica_set().members);
         let mut replicas = node.replicas();
         replicas.retain(|replica| members.values().all(|member| member.http != replica.at.http));
@@ -66,9 +66,11 @@ impl NodeReport {
             zone: node.topology().zone().cloned(),
             state: Some(state.to_owned()),
             figures: figures(node),
-            read_replicas: Vec::from_iter(replicas.iter().map(|replica| {
-                (replica.at.http.to_name(), replica.behind.map(|lag| lag.as_millis() as u64))
-            })),
+            read_replicas: Vec::from_iter(
+                replicas.iter().map(|replica| {
+                    (name(&replica.at.http), replica.behind.map(|lag| lag.as_millis() as u64))
+                }),
+            ),
         }
     }
 

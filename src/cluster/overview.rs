@@ -190,7 +190,8 @@ impl Listing<'_> {
                     let id = placement.as_ref().map(|placement| placement.map.cluster.as_str());
                     NodeReport::ask(&*cluster.overview_transport, &address, id).await
                 }
-                None => Ok(NodeReport::of(self.node)),
+                // Whole addresses, because the caller may have chosen the host of this row, and a peer proves its key.
+                None => Ok(NodeReport::of(self.node, Address::to_string)),
             };
             let report = match report {
                 Ok(report) if depth > 0 && report.run_id == self.node.run_id() => {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::support::{
-    Cluster, Node, Security, Site,
+    Cluster, Node, ReplyExt, Security, Site,
     wait::{TIMEOUT, wait_for},
 };
 
@@ -114,4 +114,17 @@ fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
     primary.kill();
     until_column(&second, "state", &["silent", "connecting", "following"]);
     until_status(&second, 1, "Old data");
+}
+
+/// Otherwise a caller with any key could make the node prove the peer key to a host of its choice.
+#[test]
+fn the_host_of_a_request_does_not_choose_where_a_read_replica_is_asked() {
+    let primary = Site::with(Security::TlsAndKeys).start("primary", &[]);
+    let replica = primary.start_replica(&[]);
+    until_column(&primary, "state", &["ready", "following"]);
+    let asked = primary.ask("GET", "/cluster/overview", &[("host", "127.0.0.2:80")], b"").unwrap().json();
+    assert_eq!(
+        Vec::from_iter(rows(&asked).map(|row| row["url"].as_str().unwrap())),
+        [primary.url().replace("localhost", "127.0.0.2"), replica.url().replace("localhost", "127.0.0.1")]
+    );
 }
