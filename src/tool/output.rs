@@ -1,6 +1,6 @@
 //! The file that a tool writes.
 
-use std::{ffi::OsString, fs, path::Path, process};
+use std::{ffi::OsString, fs, io, path::Path, process};
 
 use emberkeep_storage::vfs::os::OsVfs;
 
@@ -12,6 +12,14 @@ use crate::node::{
 /// The directory that holds this path.
 pub(crate) fn dir_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Creates the missing parents of a path durably. They get the default permissions, because the path may go to another user.
+pub(super) fn create_parents(path: &Path) -> io::Result<()> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing = Vec::from_iter(path.ancestors().skip(1).take_while(is_missing));
+    fs::create_dir_all(dir_of(path))?;
+    missing.into_iter().try_for_each(|dir| fs::File::open(dir_of(dir))?.sync_all())
 }
 
 /// Begins a file that replaces the one at `path`, or behind that link, when it is complete.

@@ -30,6 +30,7 @@ use crate::{
         replication::show_id,
     },
     placement::{FIRST, Map},
+    tool::create_parents,
 };
 
 const LOCK: &str = "BACKUP.lock";
@@ -63,7 +64,7 @@ impl Directory {
 
     /// Opens or creates the backup of one server or set.
     pub fn for_one(dir: &Path) -> Result<Directory> {
-        create_dirs(&OsVfs, crate::tool::dir_of(dir)).map_err(|e| unwritable(dir, &e))?;
+        create_parents(dir).map_err(|e| unwritable(dir, &e))?;
         let directory = Directory::read(dir)?;
         if directory.catalog.of.is_some() {
             return Err(Error::new(
@@ -76,7 +77,7 @@ impl Directory {
 
     /// Opens or creates the backup of a cluster. `None`: it holds one set, which is not the first one, and can take only that.
     pub fn for_cluster(dir: &Path, cluster: &str) -> Result<Option<Directory>> {
-        create_dirs(&OsVfs, dir).map_err(|e| unwritable(dir, &e))?;
+        create_parents(dir).and_then(|()| create_dirs(&OsVfs, dir)).map_err(|e| unwritable(dir, &e))?;
         let mut directory = Directory::read(dir)?;
         directory.first_is_root = holds_data(&OsVfs, dir).map_err(Error::from_engine)?;
         // The catalog is read again under the lock, which is that of the archive if there is one.

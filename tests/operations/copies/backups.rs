@@ -157,3 +157,18 @@ mod network {
         }
     }
 }
+
+/// The operator gives only the target to the user of the service, who must be able to reach it.
+#[test]
+fn the_missing_parents_of_a_backup_and_of_a_restore_get_the_default_permissions() {
+    let cluster = Cluster::of(&[1, 1], &[]);
+    let (site, alone) = (&cluster.site, cluster.site.start("alone", &[]));
+    site.run(&format!("backup {} of-one/backup", alone.url())).is(0, &[]);
+    site.run(&format!("backup {} of-all/backup", cluster[0].url())).is(0, &[]);
+    site.run("restore of-one/backup --to srv/emberkeep/data").is(0, &[]);
+    std::fs::create_dir(site.path("usual")).unwrap();
+    let permissions = |dir| site.path(dir).metadata().unwrap().permissions();
+    for parent in ["of-one", "of-all", "srv", "srv/emberkeep"] {
+        assert_eq!(permissions(parent), permissions("usual"), "{parent}");
+    }
+}
