@@ -13,13 +13,13 @@ use std::{
     thread,
 };
 
-use emberkeep_storage::{Result, histogram::Histogram};
+use emberkeep_storage::{Result, histogram::Histogram, ledger::LONG_WRITE_BYTES};
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
 use super::{
     codec::{Encoded, encode_entry},
-    ledger::{Ledger, Place},
+    ledger::{EntryRef, Ledger, Place},
     types::{Appended, Covered, Entry, State, Types, Vote},
 };
 use crate::replica_set::health::disk::{Disk, Meter};
@@ -127,7 +127,7 @@ fn run(mut ledger: impl Ledger, mut state: State, commands: &Receiver<Command>, 
     }
 }
 
-/// Writes these entries and all waiting appends with one sync. Returns the next command of another kind.
+/// Writes these entries and all waiting appends, usually with one sync. Returns the next command of another kind.
 fn append(
     ledger: &mut impl Ledger,
     mut entries: Vec<Entry>,
@@ -147,9 +147,8 @@ fn append(
     };
     let encoded: Vec<_> = entries.iter().map(encode_entry).collect();
     let encoded: Vec<_> = encoded.iter().map(Encoded::borrowed).collect();
-    let bytes = encoded.iter().map(|entry| entry.content_len()).sum();
     let begun = tokio::time::Instant::now();
-    let failure = activity.write(bytes, || ledger.append(&encoded)).err().map(|error| error.to_string());
+    let failure = write_records(ledger, &encoded, activity).err().map(|error| error.to_string());
     // This store precedes the completion, so the primary never counts a reserve that durable entries have used.
     activity.reserved.store(ledger.reserved(), Ordering::Relaxed);
     if failure.is_none() {
@@ -160,6 +159,19 @@ fn append(
         done.io_completed(failure.clone().map_or(Ok(()), |error| Err(io::Error::other(error))));
     }
     next
+}
+
+/// Only a long entry makes a long record, because on a full disk there is a file only for a segment, or for one such entry.
+fn write_records(ledger: &mut impl Ledger, entries: &[EntryRef<'_>], activity: &Activity) -> Result<()> {
+    let (mut first, mut bytes) = (0, 0);
+    for (at, entry) in entries.iter().enumerate() {
+        if at > first && (bytes + entry.content_len()) as u64 > LONG_WRITE_BYTES {
+            activity.write(bytes, || ledger.append(&entries[first..at]))?;
+            (first, bytes) = (at, 0);
+        }
+        bytes += entry.content_len();
+    }
+    activity.write(bytes, || ledger.append(&entries[first..]))
 }
 
 /// Snapshots may end in another order than they began. An older position must not replace a newer one, up to

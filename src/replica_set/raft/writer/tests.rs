@@ -4,7 +4,7 @@ use emberkeep_storage::unconfirmed;
 use openraft::{EntryPayload, type_config::TypeConfigExt as _};
 
 use super::*;
-use crate::replica_set::raft::{Group, ledger::EntryRef, types::LogId};
+use crate::replica_set::raft::{Group, types::LogId};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -72,7 +72,11 @@ impl Member {
 }
 
 fn append(index: u64) -> (Command, Answer) {
-    let payload = EntryPayload::Normal(Group { last: index, frames: vec![0; 100].into() });
+    append_of(index, 100)
+}
+
+fn append_of(index: u64, bytes: usize) -> (Command, Answer) {
+    let payload = EntryPayload::Normal(Group { last: index, frames: vec![0; bytes].into() });
     let entry = Entry { log_id: LogId::new(1.into(), index), payload };
     let (done, answer) = Types::oneshot();
     (Command::Append(vec![entry], IOFlushed::signal(done)), answer)
@@ -115,4 +119,22 @@ fn commands_wait_in_order_behind_an_append_that_hangs() {
         assert_eq!(member.next_call(), call);
         member.end_call(Ok(()), answer).unwrap();
     }
+}
+
+/// On a full disk a record must fit into a segment, or into the file that was reserved for one long entry.
+#[test]
+fn a_backlog_makes_no_record_long_and_a_long_entry_has_its_own() {
+    let member = Member::start();
+    let hanging = member.push(append(1));
+    assert_eq!(member.next_call(), "[1]");
+    let megabytes = [5, 5, 5, 20, 1, 1];
+    let mut answers =
+        Vec::from_iter((2..).zip(megabytes).map(|(at, len)| member.push(append_of(at, len << 20))));
+    member.end_call(Ok(()), hanging).unwrap();
+    for record in ["[2, 3]", "[4]", "[5]"] {
+        assert_eq!(member.next_call(), record);
+        member.outcomes.send(Ok(())).unwrap();
+    }
+    assert_eq!(member.next_call(), "[6, 7]");
+    member.end_call(Ok(()), answers.pop().unwrap()).unwrap();
 }
