@@ -102,7 +102,7 @@ impl PeerHandlers {
 
     /// Asks the ledger to reserve disk space for a long write, unless the next snapshot needs that space.
     pub(super) fn reserve(&self, bytes: u64) {
-        if self.node.engine().can_spare(bytes) {
+        if bytes <= self.node.engine().longest_spared() {
             self.consensus.reserve(bytes);
         }
     }

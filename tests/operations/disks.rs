@@ -279,6 +279,29 @@ fn other_files_that_fill_the_primary_of_a_bare_quorum_before_a_long_write_stop_o
 }
 
 #[test]
+#[ignore = "needs file systems of its own: .ci/deep large_values"]
+fn followers_without_room_for_a_reserve_before_a_long_write_cause_a_refusal_that_names_the_disk() {
+    let (nodes, primary) = set_for_long_writes();
+    let (node, followers) = (&nodes[primary], [1, 2].map(|turn| nodes[(primary + turn) % 3].disk()));
+    followers.iter().for_each(|disk| disk.take(disk.free_bytes() as usize - (96 << 20)));
+    assert_eq!(node.say("RPUSH jobs job"), ":1");
+    // A consumer is admitted whatever the capacity of the followers.
+    let consume = || {
+        let (mut client, value) = (node.connect(), noise(1, 48 << 20));
+        client.say("MULTI");
+        client.say("LPOP jobs");
+        client.run(&[&b"MSET"[..], b"a", &value, b"b", &value]);
+        client.say("EXEC").to_string()
+    };
+    wait_for("the refusal", || {
+        Some(consume()).filter(|reply| reply.contains("no space")).ok_or("another reply")
+    });
+    assert_eq!(node.say("SET small 1"), "+OK");
+    followers.iter().for_each(|disk| disk.free());
+    eventually(|| consume().ends_with("+OK]"));
+}
+
+#[test]
 #[ignore = "needs file systems of its own: .ci/run full"]
 fn a_tier_beside_the_log_leaves_room_for_snapshots_and_returns_freed_pages() {
     let node = Site::new().with_disks(128).start("node", &["--max-resident=2MiB", SEGMENTS]);

@@ -44,6 +44,8 @@ pub(crate) struct Report {
     pub disk_capacity: Option<u64>,
     /// The longest write for which its ledger has reserved disk space. `None`: its release reserves none.
     pub reserved: Option<u64>,
+    /// The longest write for which it could reserve disk space. `None`: its release reserves none.
+    pub longest_spared: Option<u64>,
     /// As the primary this member would refuse producers, because too few other voters have room.
     pub are_peers_full: bool,
     /// The time since the member last received or stored entries.
@@ -231,6 +233,13 @@ impl Reports {
         let reserved =
             |report: &Report| Some(unspent(report.durable, report.reserved.unwrap_or(u64::MAX), last_long));
         self.reached_by(needed, members, reserved).unwrap_or(0)
+    }
+
+    /// The longest write for which `needed` of these members have a reserve, or can spare one. If too few answer, that is no
+    /// fault of the disks, and there is no limit.
+    pub fn reservable_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> u64 {
+        let possible = |report: &Report| report.longest_spared.max(report.reserved).or(Some(u64::MAX));
+        self.reached_by(needed, members, possible).unwrap_or(u64::MAX)
     }
 
     /// The highest number that the reports of `needed` working members reach. `u64::MAX` stands for no limit, and `None` for too few members.

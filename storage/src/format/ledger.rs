@@ -218,6 +218,11 @@ pub(crate) fn reserve_len(write_bytes: u64) -> u64 {
     write_bytes.min(ENTRY_LEN_MAX as u64).next_multiple_of(RECORD_SLACK_BYTES) + RECORD_SLACK_BYTES
 }
 
+/// The longest write whose [`reserve_len`] is at most this.
+pub(crate) fn longest_write_in(disk_bytes: u64) -> u64 {
+    (disk_bytes / RECORD_SLACK_BYTES).saturating_sub(1) * RECORD_SLACK_BYTES
+}
+
 /// Returns the beginning of a record, and its checksum. The contents of the entries follow it on the disk.
 pub fn encode_record(
     at: LogPosition,

@@ -21,8 +21,8 @@ pub(crate) struct DiskGauges {
     pub(super) peers_capacity: AtomicU64,
     /// The longest write for which they and this member have reserved disk space.
     pub(super) quorum_reserve: AtomicU64,
-    /// The longest write for which this member has a file, even if an earlier write may still use it.
-    pub(super) own_reserve: AtomicU64,
+    /// The longest write for which they can spare a file or have one, even if an earlier write may still use it.
+    pub(super) possible_reserve: AtomicU64,
     /// The length of a write that waits for such a reserve, or 0.
     pub(super) wanted_reserve: AtomicU64,
     /// The free bytes beside the room of the next snapshot and the margin.
@@ -36,7 +36,7 @@ pub(crate) struct DiskGauges {
 
 impl Default for DiskGauges {
     fn default() -> DiskGauges {
-        let [capacity, tier_capacity, peers_capacity, quorum_reserve, own_reserve, spendable] =
+        let [capacity, tier_capacity, peers_capacity, quorum_reserve, possible_reserve, spendable] =
             [UNLIMITED; 6].map(AtomicU64::new);
         let (wanted_reserve, member_margin, lacks_snapshot_room, is_shared_with_tier) = Default::default();
         DiskGauges {
@@ -44,7 +44,7 @@ impl Default for DiskGauges {
             tier_capacity,
             peers_capacity,
             quorum_reserve,
-            own_reserve,
+            possible_reserve,
             wanted_reserve,
             spendable,
             member_margin,

@@ -9,7 +9,7 @@ use super::disk_gauges::UNLIMITED;
 use crate::{
     engine::core::{Core, Engine},
     error::{Error, ErrorKind, Result},
-    format::ledger::{LONG_WRITE_BYTES, reserve_len},
+    format::ledger::{LONG_WRITE_BYTES, longest_write_in},
     wal::staging::Urgency,
 };
 
@@ -38,10 +38,10 @@ impl Engine {
         }
     }
 
-    /// Sets the longest write for which this member has a file. A longer one fails with `DiskFull` unless its reserve
-    /// [can be spared](Self::can_spare).
-    pub fn set_own_reserve(&self, bytes: u64) {
-        self.core.disk.own_reserve.store(bytes, Relaxed);
+    /// Sets the longest write for which a quorum, this member included, has a file or [can spare](Self::longest_spared) one. A longer
+    /// one fails with `DiskFull`.
+    pub fn set_possible_reserve(&self, bytes: u64) {
+        self.core.disk.possible_reserve.store(bytes, Relaxed);
     }
 
     /// Notes that a quorum has stored a group of this length. A long one may have used its reserve.
@@ -52,17 +52,13 @@ impl Engine {
         }
     }
 
-    /// Whether the reserve for a write of this many bytes would leave room for the next snapshot of this node. Waits for no disk.
-    pub fn can_spare(&self, bytes: u64) -> bool {
-        self.core.can_spare(bytes)
+    /// The longest write whose reserve would leave room for the next snapshot of this node. Waits for no disk.
+    pub fn longest_spared(&self) -> u64 {
+        longest_write_in(self.core.disk.spendable.load(Relaxed))
     }
 }
 
 impl Core {
-    fn can_spare(&self, bytes: u64) -> bool {
-        reserve_len(bytes) <= self.disk.spendable.load(Relaxed)
-    }
-
     /// Refuses a write of this many bytes that a quorum cannot store, or not yet.
     #[inline]
     pub(crate) fn check_peers_for(&self, bytes: usize, urgency: Urgency) -> Result<()> {
@@ -79,7 +75,7 @@ impl Core {
             return Ok(());
         }
         self.wal.check_run()?;
-        if fits && capacity > 0 && (bytes <= self.disk.own_reserve.load(Relaxed) || self.can_spare(bytes)) {
+        if fits && capacity > 0 && bytes <= self.disk.possible_reserve.load(Relaxed) {
             self.disk.wanted_reserve.store(bytes, Relaxed);
             return Err(Error::new(
                 ErrorKind::Overloaded,
