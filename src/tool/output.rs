@@ -15,6 +15,7 @@ pub(crate) fn dir_of(path: &Path) -> &Path {
 }
 
 /// Creates the missing parents of a path durably. They get the default permissions, because the path may go to another user.
+#[expect(clippy::disallowed_methods, reason = "`Vfs` creates only private directories")]
 pub(super) fn create_parents(path: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing = Vec::from_iter(path.ancestors().skip(1).take_while(is_missing));
