@@ -65,8 +65,6 @@ use crate::{
 
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
 const FILES_MIN: usize = 5;
-/// With this much free space, the segments of earlier starts do not reduce the reserve.
-const AMPLE_BYTES: u64 = 1 << 30;
 
 /// What was on the disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,7 +121,7 @@ impl Ledger {
     /// newer format; `Io` or `DiskFull`.
     pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<(Ledger, Found)> {
         let seed = os_seed().map_err(|e| Error::io("cannot get random bytes", e))?;
-        let is_ample = vfs.free_space(data_dir).is_ok_and(|free| free >= AMPLE_BYTES);
+        let is_ample = spares::is_ample(&*vfs, data_dir);
         let (mut ledger, found) =
             Self::open_with(vfs, data_dir, SEGMENT_BYTES, Random::from_seed(seed).next_u64())?;
         ledger.spares.files_min = FILES_MIN;
@@ -408,7 +406,9 @@ impl Ledger {
         self.active = Some(file);
         self.advance(end, crc, first, entries.len());
         // From now on a start detects that this segment is missing.
-        self.save()
+        self.save()?;
+        self.spares.replenish(self.segments.len());
+        Ok(())
     }
 
     /// Updates the ledger after a record of the last segment: its end, its checksum, and its entries.

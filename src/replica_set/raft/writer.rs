@@ -161,7 +161,8 @@ fn append(
     next
 }
 
-/// Only a long entry makes a long record, because on a full disk there is a file only for a segment, or for one such entry.
+/// Splits the entries into records that fit into a segment, and gives a longer entry a record of its own. On a full disk the ledger
+/// has no file for any other record.
 fn write_records(ledger: &mut impl Ledger, entries: &[EntryRef<'_>], activity: &Activity) -> Result<()> {
     let (mut first, mut bytes) = (0, 0);
     for (at, entry) in entries.iter().enumerate() {

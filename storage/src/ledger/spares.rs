@@ -17,8 +17,15 @@ use crate::{
 
 /// On a nearly full disk a segment has one part in this many of its usual length. Without one a restarted member could not even delete.
 const SHORT_PART: u64 = 16;
+/// With this much free space, nearly empty segments do not reduce the reserve.
+const AMPLE_BYTES: u64 = 1 << 30;
 /// Number of files that are kept for later segments.
 pub(super) const SPARES_MAX: usize = 2;
+
+/// Whether the disk has room for more files than the disk budget of the engine counts with.
+pub(super) fn is_ample(vfs: &dyn Vfs, dir: &Path) -> bool {
+    vfs.free_space(dir).is_ok_and(|free| free >= AMPLE_BYTES)
+}
 
 /// The unused files of a ledger. In its methods, `segments` is the number of files that are in use.
 #[derive(Debug)]
@@ -80,6 +87,14 @@ impl Spares {
         }
     }
 
+    /// Allocates files until [`SPARES_MAX`] are unused, if the disk has ample room. A backlog of nearly empty segments must not use
+    /// up the reserve before the disk is full.
+    pub fn replenish(&mut self, segments: usize) {
+        if self.files_min > 0 && self.len() < SPARES_MAX && is_ample(&*self.vfs, &self.dir) {
+            self.fill_reserve(segments, (segments + SPARES_MAX).saturating_sub(self.files_min));
+        }
+    }
+
     /// Replaces the file for a long record.
     pub fn reserve_long(&mut self, len: u64) -> Result<()> {
         // No record has an odd length, so `create` never chooses this name.
@@ -127,8 +142,9 @@ impl Spares {
         }
         let Some(path) = self.ready.pop() else {
             let short = capacity / SHORT_PART;
-            return match self.create_or_take_long(len) {
-                Err(e) if e.kind() == ErrorKind::DiskFull && len <= short => self.create(short),
+            // The long file comes last, because its record may be next.
+            return match self.create(capacity) {
+                Err(e) if e.kind() == ErrorKind::DiskFull => self.create_or_take_long(len.max(short)),
                 created => created,
             };
         };
@@ -153,9 +169,9 @@ impl Spares {
         }
     }
 
-    /// A new segment with room for `len` bytes, or the long file if the disk is full.
+    /// A new file of `len` bytes, or the long file if the disk is full.
     fn create_or_take_long(&mut self, len: u64) -> Result<Spare> {
-        match self.create(len.max(self.segment_bytes)) {
+        match self.create(len) {
             Err(e) if e.kind() == ErrorKind::DiskFull && len <= self.long_len() => self.long.take().ok_or(e),
             created => created,
         }

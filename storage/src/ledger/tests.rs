@@ -1,6 +1,7 @@
 //! The ledger on a disk whose power may fail at every operation.
 
 use super::{spares::SPARES_MAX, *};
+use crate::format::ledger::longest_write_in;
 use crate::sim::{
     choice::{Choice, Plan},
     disk::SimDisk,
@@ -88,6 +89,44 @@ fn a_reserved_file_is_used_only_on_a_full_disk_and_is_freed_by_a_start() {
     ledger.reserve(100_000).unwrap();
     drop(ledger);
     assert_eq!((indexes(&open(&disk).unwrap().1), used()), (vec![1, 2, 3], before));
+}
+
+#[test]
+fn a_backlog_of_long_records_leaves_spare_segments_for_a_disk_that_then_fills() {
+    let disk = empty_disk();
+    let (mut ledger, _) = Ledger::open_with(Arc::new(disk.clone()), Path::new(DIR), 64 << 10, 1).unwrap();
+    ledger.spares.files_min = FILES_MIN;
+    ledger.spares.fill_reserve(ledger.segments.len(), 0);
+    ledger.reserve(100_000).unwrap();
+    // Each short record begins a segment, which stays nearly empty.
+    for (index, len) in (1..=12).zip([10, 100_000].into_iter().cycle()) {
+        ledger.append(&[entry(index, len)]).unwrap();
+    }
+    disk.set_capacity(Some(disk.tree().iter().map(|(_, len)| len).sum()));
+    for index in 13..=14 {
+        ledger.append(&[entry(index, 60_000)]).unwrap();
+    }
+    ledger.append(&[entry(15, (reserve_len(100_000) - 1000) as usize)]).unwrap();
+}
+
+#[test]
+fn a_short_record_leaves_the_reserved_file_alone_while_a_short_segment_fits() {
+    let (disk, segment_bytes) = (empty_disk(), 64 << 10);
+    let (mut ledger, _) =
+        Ledger::open_with(Arc::new(disk.clone()), Path::new(DIR), segment_bytes, 1).unwrap();
+    ledger.reserve(100_000).unwrap();
+    disk.set_capacity(Some(disk.tree().iter().map(|(_, len)| len).sum::<u64>() + segment_bytes / 2));
+    ledger.append(&[entry(1, 65_000)]).unwrap();
+    ledger.append(&[entry(2, 1000)]).unwrap();
+    ledger.append(&[entry(3, (reserve_len(100_000) - 500) as usize)]).unwrap();
+}
+
+#[test]
+fn the_longest_write_for_some_disk_space_has_a_reserve_that_just_fits() {
+    for disk_bytes in [8 << 20, (20 << 20) - 1, 20 << 20, (100 << 20) + 1] {
+        let longest = longest_write_in(disk_bytes);
+        assert!(reserve_len(longest) <= disk_bytes && reserve_len(longest + 1) > disk_bytes, "{disk_bytes}");
+    }
 }
 
 // ---- against a model ----
