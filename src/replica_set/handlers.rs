@@ -107,6 +107,11 @@ impl PeerHandlers {
         }
     }
 
+    /// The longest write for which this member has a reserve, or can spare one.
+    pub(super) fn reservable(&self) -> u64 {
+        self.consensus.reserved().max(self.node.engine().longest_spared())
+    }
+
     pub(super) fn layout(&self) -> Layout {
         Layout::of(self.node.topology(), &self.consensus, &self.links.reports)
     }

@@ -196,8 +196,13 @@ fn set_for_long_writes() -> (Cluster, usize) {
 
 /// A client whose `EXEC` writes 96 MiB.
 fn queue_long_write(node: &Node) -> Client {
+    queue_long_write_after(node, &[])
+}
+
+fn queue_long_write_after(node: &Node, commands: &[&str]) -> Client {
     let (mut client, value) = (node.connect(), noise(1, 48 << 20));
     client.say("MULTI");
+    commands.iter().for_each(|command| _ = client.say(command));
     client.run(&[&b"MSET"[..], b"a", &value, b"b", &value]);
     client
 }
@@ -286,15 +291,10 @@ fn followers_without_room_for_a_reserve_before_a_long_write_cause_a_refusal_that
     followers.iter().for_each(|disk| disk.take(disk.free_bytes() as usize - (96 << 20)));
     assert_eq!(node.say("RPUSH jobs job"), ":1");
     // A consumer is admitted whatever the capacity of the followers.
-    let consume = || {
-        let (mut client, value) = (node.connect(), noise(1, 48 << 20));
-        client.say("MULTI");
-        client.say("LPOP jobs");
-        client.run(&[&b"MSET"[..], b"a", &value, b"b", &value]);
-        client.say("EXEC").to_string()
-    };
+    let consume = || queue_long_write_after(node, &["LPOP jobs"]).say("EXEC").to_string();
     wait_for("the refusal", || {
-        Some(consume()).filter(|reply| reply.contains("no space")).ok_or("another reply")
+        let reply = consume();
+        reply.contains("no space").then_some(()).ok_or(reply)
     });
     assert_eq!(node.say("SET small 1"), "+OK");
     followers.iter().for_each(|disk| disk.free());

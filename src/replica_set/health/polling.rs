@@ -64,10 +64,7 @@ fn limit_to_quorum(handlers: &PeerHandlers) {
     let reserve = handlers.links.reports.reserved_by(voters.len() / 2, able.clone(), last_long);
     let (durable, own) = (handlers.consensus.durable_entry().index, handlers.consensus.reserved());
     let possible = handlers.links.reports.reservable_by(voters.len() / 2, able.clone());
-    handlers
-        .node
-        .engine()
-        .set_possible_reserve(possible.min(own.max(handlers.node.engine().longest_spared())));
+    handlers.node.engine().set_possible_reserve(possible.min(handlers.reservable()));
     handlers.node.engine().set_quorum_reserve(reserve.min(unspent(durable, own, last_long)));
     // This comes last, so that producers that were held for full followers are refused.
     handlers.data.apply_lag.note_applied(handlers.links.reports.applied_by(voters.len() / 2, able).map(Lsn));

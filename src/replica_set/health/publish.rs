@@ -93,7 +93,7 @@ impl PeerHandlers {
             disk: self.disk(),
             disk_capacity: self.node.engine().disk_capacity(),
             reserved: Some(self.consensus.reserved()),
-            longest_spared: Some(self.node.engine().longest_spared()),
+            reservable: Some(self.reservable()),
             are_peers_full: self.node.engine().are_peers_full(),
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: durable.index,

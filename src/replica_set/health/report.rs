@@ -44,8 +44,8 @@ pub(crate) struct Report {
     pub disk_capacity: Option<u64>,
     /// The longest write for which its ledger has reserved disk space. `None`: its release reserves none.
     pub reserved: Option<u64>,
-    /// The longest write for which it could reserve disk space. `None`: its release reserves none.
-    pub longest_spared: Option<u64>,
+    /// The longest write for which it has a reserve, or can spare one. `None`: its release reserves none.
+    pub reservable: Option<u64>,
     /// As the primary this member would refuse producers, because too few other voters have room.
     pub are_peers_full: bool,
     /// The time since the member last received or stored entries.
@@ -238,7 +238,7 @@ impl Reports {
     /// The longest write for which `needed` of these members have a reserve, or can spare one. If too few answer, that is no
     /// fault of the disks, and there is no limit.
     pub fn reservable_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> u64 {
-        let possible = |report: &Report| report.longest_spared.max(report.reserved).or(Some(u64::MAX));
+        let possible = |report: &Report| report.reservable.or(Some(u64::MAX));
         self.reached_by(needed, members, possible).unwrap_or(u64::MAX)
     }
 
