@@ -25,7 +25,7 @@ pub(crate) mod zone_commands;
 use tokio::runtime::{Builder, Runtime};
 
 pub(crate) use self::output::dir_of;
-use self::output::{create_parents, new_file};
+use self::output::{create_dir, create_parents, new_file};
 use crate::{
     name,
     node::error::{Code, Error, Result},

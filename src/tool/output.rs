@@ -5,6 +5,7 @@ use std::{ffi::OsString, fs, io, path::Path, process};
 use emberkeep_storage::vfs::os::OsVfs;
 
 use crate::node::{
+    directory::create_dirs,
     error::{Code, Error, Result},
     export::NewFile,
 };
@@ -21,6 +22,11 @@ pub(super) fn create_parents(path: &Path) -> io::Result<()> {
     let missing = Vec::from_iter(path.ancestors().skip(1).take_while(is_missing));
     fs::create_dir_all(dir_of(path))?;
     missing.into_iter().try_for_each(|dir| fs::File::open(dir_of(dir))?.sync_all())
+}
+
+/// Creates a private directory, and its [parents](create_parents).
+pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
+    create_parents(dir).and_then(|()| create_dirs(&OsVfs, dir))
 }
 
 /// Begins a file that replaces the one at `path`, or behind that link, when it is complete.

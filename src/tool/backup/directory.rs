@@ -24,13 +24,12 @@ use super::{
 };
 use crate::{
     node::{
-        directory::create_dirs,
         error::{Code, Error, Result},
         export::NewFile,
         replication::show_id,
     },
     placement::{FIRST, Map},
-    tool::create_parents,
+    tool::{create_dir, create_parents},
 };
 
 const LOCK: &str = "BACKUP.lock";
@@ -77,7 +76,7 @@ impl Directory {
 
     /// Opens or creates the backup of a cluster. `None`: it holds one set, which is not the first one, and can take only that.
     pub fn for_cluster(dir: &Path, cluster: &str) -> Result<Option<Directory>> {
-        create_parents(dir).and_then(|()| create_dirs(&OsVfs, dir)).map_err(|e| unwritable(dir, &e))?;
+        create_dir(dir).map_err(|e| unwritable(dir, &e))?;
         let mut directory = Directory::read(dir)?;
         directory.first_is_root = holds_data(&OsVfs, dir).map_err(Error::from_engine)?;
         // The catalog is read again under the lock, which is that of the archive if there is one.

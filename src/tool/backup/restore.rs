@@ -23,12 +23,11 @@ use super::{
 };
 use crate::{
     node::{
-        directory::create_dirs,
         error::{Code, Error, Result},
         role::{origin::Origin, restored},
     },
     placement::FIRST,
-    tool::{create_parents, dir_of},
+    tool::{create_dir, dir_of},
 };
 
 /// The working directory of a restore, inside its target.
@@ -82,7 +81,7 @@ pub(crate) fn restore_from(
         _ => Ok(()),
     };
     remove()?;
-    create_parents(to).and_then(|()| create_dirs(&OsVfs, &unfinished)).map_err(failed)?;
+    create_dir(to).and_then(|()| create_dir(&unfinished)).map_err(failed)?;
     let written = write(from, &unfinished, at, set, progress).map_err(|error| match error.code() {
         Code::StorageFull => {
             Error::new(Code::Io, format!("{} has no room for the backup: {}", to.display(), error.detail()))
