@@ -43,6 +43,8 @@ export const now = () => Date.now() + ahead;
 
 /** Returns the reply to a request. Throws `Refused` or `Silent`. */
 export async function send(path, { headers, limit = READ_MS, ...options } = {}) {
+  // `fetch` would throw on such a header, which looks like a server that is down.
+  if (/[^\0-\xff]/.test(secret ?? '')) throw new Refused(401, {});
   const authorization = secret ? { Authorization: `Bearer ${secret}` } : {};
   let reply;
   try {

@@ -11,6 +11,8 @@ import { collectionType, elementLine, hexDump, key64, prettyJson, readable, text
 /** Bytes of a value that are shown. */
 const SHOWN_MAX = 1 << 20;
 const HEX_MAX = 64 << 10;
+/** The server lists no more consumer groups of a stream. */
+const GROUPS_MAX = 100;
 
 let listed = { search: null, keys: [] };
 let itemsBefore = null;
@@ -129,7 +131,8 @@ function showList() {
   at('more').hidden = !hasMore || error?.status === 403;
   say(at('more'), wanted.largest || !keys.length ? 'Search further' : 'Next page');
   const isEmpty = !keys.length && !hasMore && !wanted.text && !itemsBefore;
-  const none = isEmpty ? 'There are no keys yet. Store one:' : `No key in database ${wanted.db} matches.`;
+  const noMatch = isFirst ? `No key in database ${wanted.db} matches.` : 'No further key matches.';
+  const none = isEmpty ? 'There are no keys yet. Store one:' : noMatch;
   const partly = keys.length ? wanted.largest && 'These are the largest so far.' : 'No match so far, but there are more keys to search.';
   sayOrHide(at('found-none'), error ? `${keys.length ? 'More' : 'The'} keys cannot be listed: ${error.message}` : hasMore ? partly : !keys.length && none);
   sayOrHide(at('found-run'), isEmpty ? `curl -X PUT -d hello ${new URL('v1/keys/greeting', location)}` : '');
@@ -204,7 +207,7 @@ function showGone(why) {
 }
 
 function showEntry(expiresAt) {
-  const text = textOf(entry.bytes);
+  const text = textOf(entry.bytes, entry.isWhole);
   entry.isText = text !== null;
   at('entry-body').hidden = false;
   sayOrHide(at('entry-said'), '');
@@ -247,7 +250,12 @@ function showView() {
   const obstacle = whyFixed(view);
   text.readOnly = Boolean(obstacle);
   at('save').hidden = Boolean(obstacle);
-  say(at('entry-hint'), obstacle);
+  say(at('entry-hint'), leftOut(view) + obstacle);
+}
+
+function leftOut(view) {
+  const dump = view === 'hex' && entry.bytes.length > HEX_MAX ? `The dump has only the first ${bytes(HEX_MAX)}. ` : '';
+  return dump + (entry.page?.groups?.length >= GROUPS_MAX ? `Only the first ${GROUPS_MAX} consumer groups are listed. ` : '');
 }
 
 function whyFixed(view) {
@@ -269,6 +277,12 @@ function report(changed, text) {
   at('entry-said').focus();
 }
 
+/** Describes the failure of a change. Only a refusal proves that it has not happened. */
+function failure(done, { status, message }) {
+  const isRefused = status < 500 || status === 503 || status === 507;
+  return isRefused ? `Not ${done}: ${message}` : `It may or may not have been ${done}, so open the key again: ${message}`;
+}
+
 at('save').addEventListener('click', () => whileBusy(async () => {
   const saved = entry;
   const text = at('entry-text').value;
@@ -284,7 +298,7 @@ at('save').addEventListener('click', () => whileBusy(async () => {
     showVersion(reply.headers.get('etag'));
     report(saved, 'Saved.');
   } catch (error) {
-    if (error.status !== 412 || saved !== entry) return report(saved, `Not saved: ${error.message}`);
+    if (error.status !== 412 || saved !== entry) return report(saved, failure('saved', error));
     showVersion(error.version);
     say(at('save'), 'Overwrite');
     const what = error.version ? 'changed' : 'removed';
@@ -308,8 +322,8 @@ at('sure-yes').addEventListener('click', () => whileBusy(async () => {
     if (deleted === entry) at('entry-body').hidden = true;
     report(deleted, 'Deleted.');
   } catch (error) {
-    const why = error.status === 412 ? 'another client has changed this key. Open it again.' : error.message;
-    report(deleted, `Not deleted: ${why}`);
+    const conflict = 'Not deleted: another client has changed this key. Open it again.';
+    report(deleted, error.status === 412 ? conflict : failure('deleted', error));
   }
 }));
 

@@ -14,7 +14,7 @@ export function showHot({ keys }) {
     percent(key.share) + (key.db ? `, in database ${key.db}` : '') + (key.copied ? ', copied here' : ''),
   ]));
   at('hot').hidden = !shown.length;
-  sayOrHide(at('hot-none'), shown.length ? '' : 'There are no hot keys.');
+  sayOrHide(at('hot-none'), shown.length ? keys.length > SHOWN && `These are the ${SHOWN} hottest.` : 'There are no hot keys.');
 }
 
 at('hot').addEventListener('click', ({ target }) => {
@@ -33,7 +33,7 @@ export function showSlow(slow) {
   at('slow').hidden = !shown.length;
   say(at('slow-note'), slow?.slower_than_us ? `over ${span(slow.slower_than_us / 1000)}` : '');
   const none = slow ? 'There are none.' : 'To see them, use a key with the role admin: they contain parts of commands.';
-  sayOrHide(at('slow-none'), shown.length ? '' : none);
+  sayOrHide(at('slow-none'), shown.length ? slow.requests.length > SHOWN && `These are the newest ${SHOWN}.` : none);
 }
 
 /** `tier` is undefined on a server without one. */

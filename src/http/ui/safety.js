@@ -52,7 +52,8 @@ export function showFacts({ verdict, durability, isMember }) {
   say(at('snapshot'), fsync === 'off' ? 'none is taken' : ago(durability.last_snapshot_at));
   say(at('backup'), ago(durability.last_backup_at));
   const { ms, bytes: toRead } = durability.replay_estimate;
-  say(at('restart'), fsync === 'off' ? 'a moment, and loses all data' : `about ${span(Math.max(ms, 1))} (${bytes(toRead)})`);
+  const withoutLog = isAllLost ? 'a moment, and loses all data' : 'as long as a copy from the others';
+  say(at('restart'), fsync === 'off' ? withoutLog : `about ${span(Math.max(ms, 1))} (${bytes(toRead)})`);
   at('facts').hidden = false;
 }
 

@@ -1,11 +1,9 @@
 // Keys and values are bytes. Formats them as text, indented JSON, or a hex dump.
 
-const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-
-/** The bytes as text, or null if they are not UTF-8. */
-export function textOf(bytes) {
+/** The bytes as text, or null if they are not UTF-8. Unless `isWhole`, they may end within a character. */
+export function textOf(bytes, isWhole = true) {
   try {
-    return utf8.decode(bytes);
+    return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes, { stream: !isWhole });
   } catch {
     return null;
   }
