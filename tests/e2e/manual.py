@@ -32,7 +32,7 @@ def read_blocks() -> dict[tuple[str, str], list[list[str]]]:
         for match in re.finditer(r"^#+ ([^\n:]*)|^ *```(\w+)\n(.*?)```", Path(f"docs/{page}.md").read_text(), re.M | re.S):
             heading = match[1] or heading
             if match[2] in ("sh", "cron"):
-                lines = [line.strip().removeprefix("*/5 * * * *  /usr/local/bin/") for line in match[3].strip().splitlines()]
+                lines = [line.strip().removeprefix("*/5 * * * *  /usr/bin/") for line in match[3].strip().splitlines()]
                 blocks.setdefault((page, heading), []).append([line for line in lines if not line.startswith(NOT_HERE)])
     return blocks
 
