@@ -37,7 +37,8 @@ def block(name: str, rows: dict[str, Result]) -> str:
         return f"![Memory and throughput relative to Valkey](benchmarks.svg)\n\n{conditions_of(rows)}"
     if name == "headlines":
         shown = {row: result for row, result in rows.items() if row in headlines.ROWS}
-        return f"{headlines.markdown(shown)}\n\n{conditions_of(shown)}" if shown else ""
+        # No headline compares with etcd, and their numbers of rounds differ.
+        return f"{headlines.markdown(shown)}\n\n{re.sub(r' and etcd .*', '.', conditions_of(shown))}" if shown else ""
     return tables.markdown(name, rows)
 
 
