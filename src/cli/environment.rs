@@ -15,7 +15,14 @@ use crate::{name, settings::ROWS};
 const OTHERS: [&str; 8] =
     ["ADMIN_KEY", "CLIENT_CERT", "CLIENT_KEY", "KEY", "LOG", "PEER_KEY", "SECOND_PEER_KEY", "URL"];
 /// Likely guesses whose nearest name would be the wrong one. The aliases of a settings file count too.
-const GUESSES: [(&str, &str); 2] = [("api-key", "key"), ("http-port", "port")];
+const GUESSES: [(&str, &str); 6] = [
+    ("api-key", "key"),
+    ("auth", "requirepass"),
+    ("dir", "data-dir"),
+    ("host", "bind"),
+    ("http-port", "port"),
+    ("password", "requirepass"),
+];
 /// The beginnings of the variables that only this program and its tests set. They are never suggested.
 const INTERNAL: [&str; 3] = ["DEV_PARENT", "RECOVERY_MANDATE", "TEST_"];
 
@@ -98,6 +105,8 @@ mod tests {
             ("EVICTION_POLICY", "EVICTION"),
             ("ADMINKEY", "ADMIN_KEY"),
             ("API_KEY", "KEY"),
+            ("DIR", "DATA_DIR"),
+            ("PASSWORD", "REQUIREPASS"),
             ("RSP_PORT", "RESP_PORT"),
             ("REQUIREPASS: s3cret", "REQUIREPASS"),
         ] {
