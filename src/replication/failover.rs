@@ -11,9 +11,10 @@ use emberkeep_storage::{
     offline::{Directory, segments::log_files},
     vfs::Vfs,
 };
+use futures_util::future::join_all;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -41,21 +42,44 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 pub const WAITS_FOR_PRIMARY: &str = "waits for its primary";
 /// Pause before a replica is asked again.
 const POLL: Duration = Duration::from_millis(50);
+/// How long a promotion waits for the members of a replica set.
+const MEMBERS_ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// Whether any member of the replica set that this replica follows still has its data and answers.
+pub(super) async fn set_answers(node: &Node, key: Option<&PeerKey>) -> bool {
+    let own = node.engine().data_set().ok();
+    let answers = async |member: Address| {
+        let status = timeout(MEMBERS_ANSWER_WITHIN, Peer::new(member, key.cloned()).status()).await;
+        matches!(status, Ok(Ok(status)) if !status.members.is_empty() && status.data_set().ok() == own)
+    };
+    join_all(node.replication().alternatives().into_iter().map(answers)).await.contains(&true)
+}
 
 /// Informs the old primary that this node is its successor. Retries until that one steps down: it may come back much later, and
-/// accept writes.
+/// accept writes. The other members of its replica set are informed too, because they can take writes without it.
 pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
+    let others = node.replication().alternatives().into_iter().filter(|member| member != left);
+    let others = join_all(others.map(|member| tell(node, member, key.clone())));
+    let primary = async {
+        if tell(node, left.clone(), key.clone()).await
+            && let Err(error) = node.topology().old_primary_knows()
+        {
+            tracing::warn!("{left} will be informed again after a restart: {error}");
+        }
+    };
+    tokio::join!(primary, others);
+}
+
+/// Returns whether that node has confirmed.
+async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let peer = Peer::new(left.clone(), key);
-    let Ok(data_set) = node.engine().data_set() else { return };
+    let Ok(data_set) = node.engine().data_set() else { return false };
     let mut told = String::new();
     loop {
         let refused = match peer.succeed(node.names(), data_set, node.stats().appended.term()).await {
             Ok(()) => {
                 tracing::info!("{left} knows that this node is its successor");
-                if let Err(error) = node.topology().old_primary_knows() {
-                    tracing::warn!("{left} will be informed again after a restart: {error}");
-                }
-                return;
+                return true;
             }
             Err(Refused(Refusal::Fork(why))) => {
                 node.topology().note_rival(&why);

@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     copying::Copying,
-    failover::tell_old_primary,
+    failover::{set_answers, tell_old_primary},
     follower::{Follower, Next, Refusal, Request, Taken},
     lease::{Lease, Terms},
     peer::{
@@ -259,6 +259,9 @@ impl<'a> Connection<'a> {
             self.note_obstacle();
             self.report();
             if self.takes_over() && !can_hand_over {
+                if set_answers(self.node, self.key.as_ref()).await {
+                    outcome = HandOver::Refused;
+                }
                 self.node.replication().released(outcome);
             }
             if !pause.is_zero() {

@@ -37,7 +37,7 @@ pub fn promote(node: &Address) -> Result<String> {
             show_span(std::time::Duration::from_millis(behind))
         ),
         _ => "The old primary has not handed over. If it runs, stop it: otherwise two servers accept writes.\nIt is \
-              unknown which writes are missing here: this node has not reached the old primary since it started."
+              unknown which writes are missing here: this node has not caught up with the server that it followed last."
             .to_owned(),
     };
     Ok(format!("{node} accepts writes now.\n{lost}\nLast position of the old primary here: {position}\n"))

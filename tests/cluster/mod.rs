@@ -263,7 +263,26 @@ fn a_replica_outside_of_the_set_follows_it_whichever_node_dies() {
     // There would be two primaries.
     assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
     set[followed].kill();
+    // The replica waits some seconds before it follows another member.
+    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
     write("after");
+}
+
+#[test]
+fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_promoted() {
+    let mut set = Cluster::set(&[]);
+    let followed = set.primary();
+    assert!(set[followed].try_put("before", b"1"));
+    let replica = set[followed].start_replica(&[]);
+    replica.insist("GET", "/v1/keys/before", b"");
+    set.iter_mut().for_each(Node::kill);
+    replica.insist("POST", "/v1/promote", b"");
+    let others = [1, 2].map(|turn| (followed + turn) % 3);
+    others.iter().for_each(|node| set[*node].spawn());
+    others.iter().for_each(|node| set[*node].wait_serving());
+    for node in [&replica, &set[others[0]], &set[others[1]]] {
+        eventually(|| node.health().contains("another server takes writes"));
+    }
 }
 
 #[test]

@@ -69,7 +69,7 @@ pub enum Link {
 pub enum HandOver {
     /// The primary takes no more writes, and this node has everything.
     Done,
-    /// The primary still takes writes, and this node cannot follow it.
+    /// The primary still takes writes, and this node cannot follow it. Or a member of its replica set answers.
     Refused,
     /// The primary could not be reached.
     NoAnswer,
@@ -145,6 +145,11 @@ impl Replication {
         *self.alternatives.lock() = members;
     }
 
+    /// The members of the replica set that this replica has met last.
+    pub(crate) fn alternatives(&self) -> Vec<Address> {
+        self.alternatives.lock().clone()
+    }
+
     /// The node to follow next, after this one.
     pub(crate) fn alternative(&self, to: &Address) -> Option<Address> {
         let all = self.alternatives.lock();
@@ -195,8 +200,10 @@ impl ReplicatedLog {
         if self.was_removed() {
             return Some(("primary", Status::Warn, REMOVED.to_owned()));
         }
-        if let Some(why) =
-            self.replication.rival(self.storage.monotonic()).filter(|_| self.role() == Role::Primary)
+        if let Some(why) = self
+            .replication
+            .rival(self.storage.monotonic())
+            .filter(|_| self.role() == Role::Primary || self.is_member())
         {
             let what = format!("another server takes writes for the same data: {why}");
             return Some(("primary", Status::Warn, what));

@@ -196,10 +196,9 @@ impl HealthMonitor {
                     format!("Old data: this replica no longer receives writes from {primary}."),
                 )
                 .because(why);
-                state.refuse_writes(
-                    old.next("If the primary is lost for good, promote this replica:")
-                        .run("promote THIS-NODE"),
-                );
+                let lost = if self.log.replication.follows_a_set() { "whole replica set" } else { "primary" };
+                let next = format!("If the {lost} is lost for good, promote this replica:");
+                state.refuse_writes(old.next(next).run("promote THIS-NODE"));
             }
         }
         state

@@ -315,6 +315,13 @@ impl Topology {
                 "this node has other data than the one that calls itself its successor",
             ));
         }
+        if self.log.is_member() {
+            self.note_rival(&format!(
+                "the read replica {successor} was promoted, stop it or this replica set"
+            ));
+            let what = "the replica set of this data still runs, and follows no promoted replica: stop the set or the replica";
+            return Err(Error::new(Code::Fork, what));
+        }
         if self.log.role() == Role::Replica {
             return Ok(());
         }
@@ -341,17 +348,24 @@ impl Topology {
         // An incomplete copy is refused before the primary hands over.
         self.storage.engine.count(0).map_err(Error::from_engine)?;
         let upstream = self.log.upstream();
-        if self.log.replication.follows_a_set()
-            && let Some(Upstream { primary, link: Link::Following | Link::Copying(..), .. }) = &upstream
-        {
-            let what = "is in a replica set, which elects its primary by itself, so this replica cannot take over from it. For an \
-                        independent copy restore a backup";
-            return Err(Error::invalid(format!("{primary} {what}")));
-        }
         let hand_over = match &upstream {
+            Some(Upstream { link: Link::Following | Link::Copying(..), .. })
+                if self.log.replication.follows_a_set() =>
+            {
+                HandOver::Refused
+            }
             Some(Upstream { primary, .. }) => self.log.replication.take_over(primary.clone()).await,
             None => HandOver::NoAnswer,
         };
+        if let (HandOver::Refused, Some(Upstream { primary, .. })) = (hand_over, &upstream)
+            && self.log.replication.follows_a_set()
+        {
+            self.log.replication.order(Order::Follow(primary.clone()));
+            let what = "is in a replica set, which elects its primary by itself, so this replica cannot take over while a member \
+                        answers. If most members are lost for good, run `cluster recover` on one that is left. For an independent \
+                        copy restore a backup";
+            return Err(Error::invalid(format!("{primary} {what}")));
+        }
         let is_handed_over = hand_over == HandOver::Done;
         // Read again, because the primary may have become a replica meanwhile.
         if let Some(Upstream { primary, follows: Some(first), .. }) =
