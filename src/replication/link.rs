@@ -330,6 +330,11 @@ impl<'a> Connection<'a> {
                         .await
                         .map_err(|e| Refused(Refusal::Other(e.to_string())))?;
                 }
+                if let Err(error) = self.node.topology().remember_followed_set() {
+                    tracing::warn!(
+                        "this replica may forget the members of its replica set at a restart: {error}"
+                    );
+                }
             }
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
                 Poll::Ready(description) => self.follower.described(description.as_deref()),

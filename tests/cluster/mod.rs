@@ -269,6 +269,23 @@ fn a_replica_outside_of_the_set_follows_it_whichever_node_dies() {
 }
 
 #[test]
+fn a_read_replica_that_restarts_while_its_member_is_down_is_not_promoted_beside_the_set() {
+    let mut set = Cluster::set(&[]);
+    let followed = set.primary();
+    assert!(set[followed].try_put("before", b"1"));
+    let mut replica = set[followed].start_replica(&[]);
+    replica.insist("GET", "/v1/keys/before", b"");
+    replica.kill();
+    set[followed].kill();
+    replica.spawn();
+    replica.says("cannot reach");
+    replica.wait_serving();
+    let refusal = replica.request("POST", "/v1/promote", b"");
+    assert!(refusal.text().contains("while a member answers"), "{}", refusal.text());
+    replica.insist("PUT", "/v1/keys/after", b"1");
+}
+
+#[test]
 fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_promoted() {
     let mut set = Cluster::set(&[]);
     let followed = set.primary();

@@ -7,6 +7,7 @@
 //! it stops taking writes, and then the replica, before it begins its term. After a crash in between, the next start completes
 //! the change.
 
+mod followed_set;
 pub(crate) mod origin;
 pub(crate) mod restored;
 
@@ -17,8 +18,9 @@ use emberkeep_storage::{
     Position, ROLE_FILE, Role,
     vfs::{OpenMode, Vfs, read_exact_at},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use self::followed_set::FollowedSet;
 use super::Topology;
 use crate::node::{
     blocking::run_blocking,
@@ -108,23 +110,7 @@ impl Decision {
     /// # Errors
     /// `Io`, or `Unsupported` if the file is not one of ours.
     pub fn load(vfs: &dyn Vfs, data_dir: &Path) -> Result<Decision> {
-        let path = data_dir.join(ROLE_FILE);
-        let read = || {
-            let file = vfs.open(&path, OpenMode::Read)?;
-            let mut bytes = vec![0; file.len()?.min(FILE_LEN_MAX) as usize];
-            read_exact_at(&*file, 0, &mut bytes).map(|()| bytes)
-        };
-        match read() {
-            // The engine reports errors of the directory itself.
-            Err(e) if matches!(e.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) => {
-                Ok(Decision::default())
-            }
-            Err(e) => Err(Error::new(Code::Io, format!("cannot read file={}: {e}", path.display()))),
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| {
-                let what = "this file stores whether the directory is a replica, and it cannot be read; restore it from a backup, and do not delete it: the node would forget that it is a replica, or a member of a replica set";
-                Error::new(Code::Unsupported, format!("{what}, file={}: {e}", path.display()))
-            }),
-        }
+        load(vfs, data_dir)
     }
 
     /// Replaces the file atomically. On `Ok` it survives a power failure.
@@ -132,16 +118,7 @@ impl Decision {
     /// # Errors
     /// `Io`.
     pub fn save(&self, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
-        let save = || {
-            let mut file = NewFile::create(vfs, data_dir, ROLE_FILE, "ROLE.tmp")?;
-            serde_json::to_writer(&mut file, self)?;
-            file.write_all(b"\n")?;
-            file.publish()
-        };
-        let failed = |e| {
-            Error::new(Code::Io, format!("cannot write file={}: {e}", data_dir.join(ROLE_FILE).display()))
-        };
-        save().map(drop).map_err(failed)
+        save(self, &FollowedSet::load(vfs, data_dir), vfs, data_dir)
     }
 
     /// The id and the address of this node in its replica set, once that is formed.
@@ -173,6 +150,46 @@ impl Decision {
             (None, _) => self.follows.clone(),
         }
     }
+}
+
+/// Reads a part of the file; the default if there is none.
+fn load<T: Default + DeserializeOwned>(vfs: &dyn Vfs, data_dir: &Path) -> Result<T> {
+    let path = data_dir.join(ROLE_FILE);
+    let read = || {
+        let file = vfs.open(&path, OpenMode::Read)?;
+        let mut bytes = vec![0; file.len()?.min(FILE_LEN_MAX) as usize];
+        read_exact_at(&*file, 0, &mut bytes).map(|()| bytes)
+    };
+    match read() {
+        // The engine reports errors of the directory itself.
+        Err(e) if matches!(e.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) => {
+            Ok(T::default())
+        }
+        Err(e) => Err(Error::new(Code::Io, format!("cannot read file={}: {e}", path.display()))),
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| {
+            let what = "this file stores whether the directory is a replica, and it cannot be read; restore it from a backup, and do not delete it: the node would forget that it is a replica, or a member of a replica set";
+            Error::new(Code::Unsupported, format!("{what}, file={}: {e}", path.display()))
+        }),
+    }
+}
+
+fn save(decision: &Decision, followed: &FollowedSet, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
+    #[derive(Serialize)]
+    struct Both<'a> {
+        #[serde(flatten)]
+        decision: &'a Decision,
+        #[serde(flatten)]
+        followed: &'a FollowedSet,
+    }
+    let save = || {
+        let mut file = NewFile::create(vfs, data_dir, ROLE_FILE, "ROLE.tmp")?;
+        serde_json::to_writer(&mut file, &Both { decision, followed })?;
+        file.write_all(b"\n")?;
+        file.publish()
+    };
+    let failed =
+        |e| Error::new(Code::Io, format!("cannot write file={}: {e}", data_dir.join(ROLE_FILE).display()));
+    save().map(drop).map_err(failed)
 }
 
 impl Topology {
@@ -266,7 +283,11 @@ impl Topology {
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
         let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
-        self.log.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
+        let left = decision.left.filter(|_| !decision.left_knows);
+        if left.is_some() {
+            self.recall_followed_set();
+        }
+        self.log.replication.order(Order::Lead(left));
         Ok(())
     }
 
@@ -347,6 +368,7 @@ impl Topology {
         }
         // An incomplete copy is refused before the primary hands over.
         self.storage.engine.count(0).map_err(Error::from_engine)?;
+        self.recall_followed_set();
         let upstream = self.log.upstream();
         let hand_over = match &upstream {
             Some(Upstream { link: Link::Following | Link::Copying(..), .. })
