@@ -10,7 +10,7 @@ use emberkeep_storage::vfs::Vfs;
 use serde::{Deserialize, Serialize};
 
 use super::{Decision, REPLICAS_MAX, Topology, load, save};
-use crate::node::{error::Result, upgrade::FORMAT_OPERATIONS};
+use crate::node::{configuration::upgrade::FORMAT_OPERATIONS, error::Result};
 
 /// The part of the file that format version 4 adds.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
