@@ -11,8 +11,6 @@ import { collectionType, elementLine, hexDump, key64, prettyJson, readable, text
 /** Bytes of a value that are shown. */
 const SHOWN_MAX = 1 << 20;
 const HEX_MAX = 64 << 10;
-/** The server lists no more consumer groups of a stream. */
-const GROUPS_MAX = 100;
 
 let listed = { search: null, keys: [] };
 let itemsBefore = null;
@@ -255,7 +253,7 @@ function showView() {
 
 function leftOut(view) {
   const dump = view === 'hex' && entry.bytes.length > HEX_MAX ? `The dump has only the first ${bytes(HEX_MAX)}. ` : '';
-  return dump + (entry.page?.groups?.length >= GROUPS_MAX ? `Only the first ${GROUPS_MAX} consumer groups are listed. ` : '');
+  return dump + (entry.page?.more_groups ? `Only the first ${entry.page.groups.length} consumer groups are listed. ` : '');
 }
 
 function whyFixed(view) {

@@ -232,6 +232,8 @@ impl Source {
             cursor: Option<String>,
             #[serde(skip_serializing_if = "Option::is_none")]
             groups: Option<Vec<Value>>,
+            #[serde(skip_serializing_if = "std::ops::Not::not")]
+            more_groups: bool,
             elements: Vec<Shown<'a>>,
         }
         let (collection, moment) = (self.collection(), self.moment);
@@ -240,11 +242,13 @@ impl Source {
         let from = self.paging.cursor.as_ref().map(|cursor| &cursor.1);
         let next = chosen.fill(collection, from).map(|place| PageCursor(data_type, place));
         let is_newest = from == Some(&PageStart::Back(StreamId::MAX));
+        let stream = collection.stream().filter(|_| is_newest);
         let json = Json {
             r#type: data_type.as_str(),
             length: length(collection),
             version: self.entry.version().to_string(),
-            groups: collection.stream().filter(|_| is_newest).map(|stream| groups(&stream)),
+            groups: stream.as_ref().map(groups),
+            more_groups: stream.is_some_and(|stream| stream.groups().nth(GROUPS_MAX).is_some()),
             complete: (from.is_none() || is_newest) && next.is_none(),
             cursor: next.as_ref().map(PageCursor::to_string),
             elements: chosen
