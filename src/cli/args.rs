@@ -78,7 +78,7 @@ pub(super) enum Command {
     Dev(dev::DevFlags),
     /// Promote a read replica to primary.
     #[command(after_help = node::EXIT_CODES)]
-    Promote(node::NodeFlags),
+    Promote(node::PromoteFlags),
     /// Show the replicas of a node, and how far behind they are.
     #[command(after_help = node::EXIT_CODES)]
     Replication(node::ReplicationFlags),

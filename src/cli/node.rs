@@ -30,7 +30,7 @@ pub(super) struct NodeFlags {
 }
 
 impl NodeFlags {
-    fn address(self) -> Result<Address> {
+    pub(super) fn address(self) -> Result<Address> {
         self.url.or_argument(self.node)
     }
 }
@@ -45,8 +45,18 @@ pub(super) struct ReplicationFlags {
     json: bool,
 }
 
-pub(super) fn promote(flags: NodeFlags) -> Result<ExitCode, Failed> {
-    print(node::promote(&flags.address()?))
+/// The read replica to promote.
+#[derive(Debug, Args)]
+pub(super) struct PromoteFlags {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Promote even if the replica cannot tell whether another node takes writes
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) fn promote(flags: PromoteFlags) -> Result<ExitCode, Failed> {
+    print(node::promote_with(&flags.node.address()?, flags.force))
 }
 
 pub(super) fn replication(flags: ReplicationFlags) -> Result<ExitCode, Failed> {

@@ -4,7 +4,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::{exit::Failed, node::print, url::UrlFlag};
+use super::{
+    exit::Failed,
+    node::{NodeFlags, print},
+};
 use crate::{node::finding::Severity, tool::status::status};
 
 pub(super) const EXIT_CODES: &str = "\
@@ -17,14 +20,14 @@ Exit codes:
 #[derive(Debug, Args)]
 pub(super) struct StatusFlags {
     #[command(flatten)]
-    url: UrlFlag,
+    node: NodeFlags,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
 pub(super) fn run(flags: StatusFlags) -> Result<ExitCode, Failed> {
-    let answer = status(&flags.url.address()?, flags.json);
+    let answer = status(&flags.node.address()?, flags.json);
     let code = match &answer {
         Ok((_, Severity::Bad)) => 1,
         Ok((_, Severity::Warn)) => 4,

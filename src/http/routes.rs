@@ -103,6 +103,7 @@ routes! {
     POST "/v1/api-keys", Write Cluster Admin Problem Request api_keys::add, [] [ApiKey] [201 NewApiKey], create_api_key "Creates an API key from JSON with `name`, `role`, and optionally `prefix` and `databases`. Only this reply contains the secret." "";
     DELETE "/v1/api-keys/{name}", Write Cluster Admin Problem Request api_keys::revoke, [] [] [200 Revoked], revoke_api_key "Revokes an API key, by its name or id." "";
     POST "/v1/promote", Operate Here Admin Problem Request replication::promote, [] [] [200 Promotion], promote "Promotes this read replica to primary." "";
+    POST "/v1/promote/force", Operate Here Admin Problem Request replication::force_promotion, [] [] [200 Promotion], force_promotion "Promotes this read replica even if it cannot tell whether another node takes writes." "";
     GET name::REDIS_MANUAL_PATH, Report Here Anyone Problem Request status::redis_manual, [] [] [200 Text], get_redis_manual "Lists what the Redis port supports." "curl localhost:8080/docs/redis";
     GET "/openapi.json", Report Here Anyone Problem Request describe, [] [] [200 Document], get_openapi "Describes this API in OpenAPI 3.1." "curl localhost:8080/openapi.json";
 

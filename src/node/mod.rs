@@ -374,11 +374,18 @@ impl Node {
     /// takes no writes.
     ///
     /// # Errors
-    /// `InvalidArgument` if this node is a primary already. `Recovering` while it is an incomplete copy. `Io`.
+    /// `InvalidArgument` if this node is a primary already, or another one may take writes. `Recovering` while it is an
+    /// incomplete copy. `Io`.
     pub async fn promote(self: &Arc<Self>) -> Result<Promotion> {
+        self.promote_with(false).await
+    }
+
+    /// As [`promote`](Self::promote). `is_forced`: the operator vouches for the nodes that this one cannot ask.
+    pub(crate) async fn promote_with(self: &Arc<Self>, is_forced: bool) -> Result<Promotion> {
         let node = self.clone();
-        let promotion =
-            tokio::spawn(async move { node.topology.promote_to_the_end(node.live.inherit_policy()).await });
+        let promotion = tokio::spawn(async move {
+            node.topology.promote_to_the_end(is_forced, node.live.inherit_policy()).await
+        });
         promotion.await.map_err(|panic| Error::new(Code::Io, format!("the promotion failed: {panic}")))?
     }
 }

@@ -22,7 +22,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::{Lsn, Role, UnixMillis};
 use tokio::sync::watch;
 
-pub(crate) use self::upstream::NOT_TRIED;
+pub(crate) use self::upstream::{NOT_TRIED, TakeOverAnswer};
 use self::{leader_lease::LeaderLease, replicas::Replicas, view::SetView};
 pub use self::{
     replicas::Replica,
@@ -48,7 +48,7 @@ pub struct Replication {
     /// The last LSN that this node has applied as a replica.
     applied: watch::Sender<Lsn>,
     /// The result of a hand-over, once it is known.
-    released: watch::Sender<Option<HandOver>>,
+    released: watch::Sender<Option<TakeOverAnswer>>,
     set: RwLock<ReplicaSet>,
     view: RwLock<Arc<SetView>>,
     leader_lease: Arc<LeaderLease>,
@@ -60,8 +60,8 @@ pub struct Replication {
     is_live: AtomicBool,
     /// The last write that was forwarded, and confirmed before this node had it.
     owed: AtomicU64,
-    /// The replica set of the node that this one follows.
-    alternatives: Mutex<Vec<Address>>,
+    /// The node that this replica has met last is in a replica set.
+    follows_a_set: AtomicBool,
     /// The last primary of this node's replica set, and when it was last seen as that.
     last_primary: Mutex<Option<(u64, Duration)>>,
     /// A new member of a replica set has not copied everything yet.
@@ -95,7 +95,7 @@ impl Default for Replication {
             received: AtomicU64::new(0),
             is_live: AtomicBool::new(false),
             owed: AtomicU64::new(0),
-            alternatives: Mutex::default(),
+            follows_a_set: AtomicBool::new(false),
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
             rival: Mutex::default(),

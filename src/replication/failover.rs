@@ -14,7 +14,7 @@ use emberkeep_storage::{
 use futures_util::future::join_all;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -42,32 +42,33 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 pub const WAITS_FOR_PRIMARY: &str = "waits for its primary";
 /// Pause before a replica is asked again.
 const POLL: Duration = Duration::from_millis(50);
-/// How long a promotion waits for the members of a replica set.
-const MEMBERS_ANSWER_WITHIN: Duration = Duration::from_secs(2);
-
-/// Whether any member of the replica set that this replica follows still has its data and answers.
-pub(super) async fn set_answers(node: &Node, key: Option<&PeerKey>) -> bool {
-    let own = node.engine().data_set().ok();
-    let answers = async |member: Address| {
-        let status = timeout(MEMBERS_ANSWER_WITHIN, Peer::new(member, key.cloned()).status()).await;
-        matches!(status, Ok(Ok(status)) if !status.members.is_empty() && status.data_set().ok() == own)
-    };
-    join_all(node.replication().alternatives().into_iter().map(answers)).await.contains(&true)
-}
 
 /// Informs the old primary that this node is its successor. Retries until that one steps down: it may come back much later, and
-/// accept writes. The other members of its replica set are informed too, because they can take writes without it.
+/// accept writes. The other sources of this node are informed too, because they can take writes without it.
 pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
-    let others = node.replication().alternatives().into_iter().filter(|member| member != left);
-    let others = join_all(others.map(|member| tell(node, member, key.clone())));
-    let primary = async {
-        if tell(node, left.clone(), key.clone()).await
-            && let Err(error) = node.topology().old_primary_knows()
-        {
-            tracing::warn!("{left} will be informed again after a restart: {error}");
+    let others =
+        node.topology().sources().unwrap_or_default().nodes.into_iter().filter(|source| source != left);
+    let others = join_all(others.map(|source| tell_source(node, source, key.clone())));
+    // Until all of them know, a restart must inform them again.
+    let (has_confirmed, _) = tokio::join!(tell(node, left.clone(), key.clone()), others);
+    if has_confirmed && let Err(error) = node.topology().old_primary_knows() {
+        tracing::warn!("{left} will be informed again after a restart: {error}");
+    }
+}
+
+/// Informs a source, unless it has the current run of this node: after an interrupted handover, this node is its own source.
+async fn tell_source(node: &Node, source: Address, key: Option<PeerKey>) {
+    let peer = Peer::new(source.clone(), key.clone());
+    let status = loop {
+        match peer.status().await {
+            Ok(status) => break status,
+            Err(_) => sleep(AGAIN).await,
         }
     };
-    tokio::join!(primary, others);
+    let own = node.engine().runs().last().map(|(id, _)| show_id(*id));
+    if status.runs.first().map(|(id, _)| id) != own.as_ref() {
+        tell(node, source, key).await;
+    }
 }
 
 /// Returns whether that node has confirmed.

@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     copying::Copying,
-    failover::{set_answers, tell_old_primary},
+    failover::tell_old_primary,
     follower::{Follower, Next, Refusal, Request, Taken},
     lease::{Lease, Terms},
     peer::{
@@ -26,12 +26,14 @@ use super::{
         Peer, Records,
     },
     record::{self, Record},
+    sources,
     status::Status,
 };
 use crate::node::{
     Node,
     error::{Error, Result},
-    replication::{HandOver, Link, NOT_TRIED, Order},
+    replication::{HandOver, Link, NOT_TRIED, Order, TakeOverAnswer},
+    role::sources::Sources,
 };
 
 /// The primary sends something every 100 ms.
@@ -259,10 +261,14 @@ impl<'a> Connection<'a> {
             self.note_obstacle();
             self.report();
             if self.takes_over() && !can_hand_over {
-                if set_answers(self.node, self.key.as_ref()).await {
-                    outcome = HandOver::Refused;
-                }
-                self.node.replication().released(outcome);
+                let answer = match sources::objection(self.node, &self.peer, self.key.as_ref()).await {
+                    // A doubt, which an operator can overrule, must not hide a refusal.
+                    Some(TakeOverAnswer::Unsure(_)) if outcome == HandOver::Refused => {
+                        TakeOverAnswer::Primary(outcome)
+                    }
+                    objection => objection.unwrap_or(TakeOverAnswer::Primary(outcome)),
+                };
+                self.node.replication().released(answer);
             }
             if !pause.is_zero() {
                 tokio::select! {
@@ -279,7 +285,7 @@ impl<'a> Connection<'a> {
         if self.takes_over() || self.node.is_member() {
             return;
         }
-        if let Some(next) = self.node.replication().alternative(&self.primary) {
+        if let Some(next) = sources::next_member(self.node, &self.primary) {
             tracing::warn!("this replica cannot reach {}, and follows {next} now", self.primary);
             if let Err(error) = self.node.topology().follow_another(next) {
                 tracing::warn!("this replica keeps its old primary: {error}");
@@ -309,32 +315,27 @@ impl<'a> Connection<'a> {
     async fn ask(&mut self, request: Request) -> Result<(), NoReply> {
         match request {
             Request::Status => {
-                let status = self.peer.status_with_format().await;
+                let status = self.peer.status_with_extras().await;
                 if status.is_err() {
                     self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
                 }
-                let (status, source) = status?;
+                let (status, extras) = status?;
                 let seen_from_here =
                     |name: &Option<String>| Address::named(name.as_ref()?, self.primary.host()).ok();
                 let (resp, follows) = (seen_from_here(&status.resp), seen_from_here(&status.primary));
                 self.node.replication().report(&self.primary, |upstream| {
                     (upstream.resp, upstream.follows) = (resp, follows);
                 });
-                let members = status.members.iter().filter_map(|member| member.parse().ok()).collect();
-                self.node.replication().set_alternatives(members);
-                self.follower.met(&status).map_err(Refused)?;
-                if source.format_version > self.node.config().format_version() {
+                let met = self.follower.met(&status);
+                if met.is_ok() && extras.format_version > self.node.config().format_version() {
                     self.node
                         .config()
-                        .mark_format(source.format_version)
+                        .mark_format(extras.format_version)
                         .await
                         .map_err(|e| Refused(Refusal::Other(e.to_string())))?;
                 }
-                if let Err(error) = self.node.topology().remember_followed_set() {
-                    tracing::warn!(
-                        "this replica may forget the members of its replica set at a restart: {error}"
-                    );
-                }
+                sources::learn(self.node, &self.primary, &status, &extras);
+                met.map_err(Refused)?;
             }
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
                 Poll::Ready(description) => self.follower.described(description.as_deref()),
@@ -353,7 +354,11 @@ impl<'a> Connection<'a> {
                 // The primary would count a named replica as having everything up to that position.
                 let names = self.follower.copy().is_none().then(|| self.node.names());
                 let records = self.peer.log(after, names).await?;
-                self.stream(records).await?;
+                let refresh = sources::refresh(self.node, Peer::new(self.primary.clone(), self.key.clone()));
+                tokio::select! {
+                    ended = self.stream(records) => ended?,
+                    never = refresh => match never {},
+                }
             }
         }
         Ok(())
@@ -493,7 +498,11 @@ impl<'a> Connection<'a> {
             Taken::Current(age) => replication.report(&self.primary, |upstream| {
                 upstream.current_at = Some(now.saturating_sub(age));
             }),
-            Taken::Released => replication.released(HandOver::Done),
+            Taken::Released => {
+                // The only node that took writes has stopped.
+                sources::remember(self.node, Sources::default());
+                replication.released(TakeOverAnswer::Primary(HandOver::Done));
+            }
             Taken::Nothing => {}
         }
         self.note_progress(record);

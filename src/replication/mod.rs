@@ -30,6 +30,7 @@ pub mod record;
 #[cfg(test)]
 mod simulation;
 pub mod source;
+mod sources;
 pub(crate) mod status;
 
 /// The earlier name of [`failover`].

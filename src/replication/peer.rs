@@ -9,11 +9,15 @@ use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{follower::Refusal, record::PROTOCOL, status::Status};
+use super::{
+    follower::Refusal,
+    record::PROTOCOL,
+    status::{Extras, Status},
+};
 use crate::node::{
     error::Code,
     replication::{Names, show_id},
-    upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX, SourceFormat},
+    upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
 };
 
 /// Timeout for the head of a reply, and again for its body.
@@ -79,7 +83,7 @@ impl Peer {
     /// # Errors
     /// [`NoReply`].
     pub async fn status(&self) -> Result<Status, NoReply> {
-        self.status_with_format().await.map(|(status, _)| status)
+        self.status_with_extras().await.map(|(status, _)| status)
     }
 
     /// Why a node that runs does not talk to this one: their peer keys, certificates or schemes do not fit.
@@ -111,8 +115,8 @@ impl Peer {
         self.status_at("/v1/log/status?backup=true").await
     }
 
-    /// The [`Status`] of the node, and its format version.
-    pub(crate) async fn status_with_format(&self) -> Result<(Status, SourceFormat), NoReply> {
+    /// The [`Status`] of the node, and its [`Extras`].
+    pub(crate) async fn status_with_extras(&self) -> Result<(Status, Extras), NoReply> {
         self.status_at("/v1/log/status").await
     }
 

@@ -36,6 +36,16 @@ pub struct Status {
     pub was_promoted: bool,
 }
 
+/// Further fields of a node's status for its replicas and backups. Older releases leave them out.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Extras {
+    pub format_version: u16,
+    /// The sources of a read replica, as by `Address::to_name`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<String>,
+}
+
 impl Status {
     /// The status of this engine's node, whose last durable frame is at `position`. `primary`, `resp` and `members` are left out:
     /// the engine does not know them.

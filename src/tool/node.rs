@@ -27,7 +27,13 @@ const REPLY_LEN_MAX: usize = 16 << 20;
 /// # Errors
 /// `Io` if it does not answer; `InvalidArgument` with its reply if it refuses.
 pub fn promote(node: &Address) -> Result<String> {
-    let reply: Promotion = ask_for(node, Method::POST, "/v1/promote")?;
+    promote_with(node, false)
+}
+
+/// As [`promote`]. `is_forced` is the flag `--force`.
+pub(crate) fn promote_with(node: &Address, is_forced: bool) -> Result<String> {
+    let target = if is_forced { "/v1/promote/force" } else { "/v1/promote" };
+    let reply: Promotion = ask_for(node, Method::POST, target)?;
     let position = reply.position.as_deref().unwrap_or("unknown");
     let lost = match (reply.handed_over, reply.behind_ms) {
         (true, _) => "The old primary has handed over: nothing is lost.".to_owned(),
@@ -159,6 +165,12 @@ pub(super) fn ask_retryable(
 
 /// Explains the status 401 to the user of a tool.
 pub(super) fn needs_key() -> String {
+    if super::api_key().is_some() {
+        return format!(
+            "requires a valid API key, and does not accept the one that was sent: check {}",
+            name::ENV_KEY
+        );
+    }
     let first = "if it has none yet, start it with --admin-key-file, and use that key";
     format!("requires a valid API key: set it in {}; {first}", name::ENV_KEY)
 }

@@ -31,6 +31,14 @@ fn run_as(node: &Node, key: &str, line: &str) -> Run {
     Run::of(node.site.tool(line).args(["--url", &node.url()]).env("EMBERKEEP_KEY", key))
 }
 
+#[test]
+fn a_tool_tells_a_wrong_key_from_a_missing_one() {
+    let node = with_key();
+    run_as(&node, "wrong", "status").is(2, &["does not accept"]);
+    Run::of(node.site.tool("status").arg(node.url()).env_remove("EMBERKEEP_KEY"))
+        .is(2, &["set it in EMBERKEEP_KEY"]);
+}
+
 /// Sends a request with this bearer token.
 #[track_caller]
 fn request_as(node: &Node, key: Option<&str>, method: &str, target: &str, body: &[u8]) -> Reply {

@@ -22,6 +22,7 @@ mod network;
 mod never_evict;
 mod overview;
 mod primary_port;
+mod read_replicas;
 mod reads;
 mod redis_cluster;
 mod scripts;
@@ -247,59 +248,6 @@ fn a_member_without_its_ledger_does_not_start() {
     set[node].says("the folder `set` is missing");
     set[node].end().ok().unwrap_err();
     assert!(set[set.primary()].try_put("after", b"1"));
-}
-
-#[test]
-fn a_replica_outside_of_the_set_follows_it_whichever_node_dies() {
-    let mut set = Cluster::set(&[]);
-    let primary = set.primary();
-    let followed = (primary + 1) % 3;
-    let replica = set[followed].start_replica(&[]);
-    let write = |key: &str| {
-        replica.insist("PUT", &format!("/v1/keys/{key}"), b"1");
-        replica.insist("GET", &format!("/v1/keys/{key}"), b"");
-    };
-    write("before");
-    // There would be two primaries.
-    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
-    set[followed].kill();
-    // The replica waits some seconds before it follows another member.
-    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
-    write("after");
-}
-
-#[test]
-fn a_read_replica_that_restarts_while_its_member_is_down_is_not_promoted_beside_the_set() {
-    let mut set = Cluster::set(&[]);
-    let followed = set.primary();
-    assert!(set[followed].try_put("before", b"1"));
-    let mut replica = set[followed].start_replica(&[]);
-    replica.insist("GET", "/v1/keys/before", b"");
-    replica.kill();
-    set[followed].kill();
-    replica.spawn();
-    replica.says("cannot reach");
-    replica.wait_serving();
-    let refusal = replica.request("POST", "/v1/promote", b"");
-    assert!(refusal.text().contains("while a member answers"), "{}", refusal.text());
-    replica.insist("PUT", "/v1/keys/after", b"1");
-}
-
-#[test]
-fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_promoted() {
-    let mut set = Cluster::set(&[]);
-    let followed = set.primary();
-    assert!(set[followed].try_put("before", b"1"));
-    let replica = set[followed].start_replica(&[]);
-    replica.insist("GET", "/v1/keys/before", b"");
-    set.iter_mut().for_each(Node::kill);
-    replica.insist("POST", "/v1/promote", b"");
-    let others = [1, 2].map(|turn| (followed + turn) % 3);
-    others.iter().for_each(|node| set[*node].spawn());
-    others.iter().for_each(|node| set[*node].wait_serving());
-    for node in [&replica, &set[others[0]], &set[others[1]]] {
-        eventually(|| node.health().contains("another server takes writes"));
-    }
 }
 
 #[test]

@@ -92,6 +92,15 @@ fn a_nearly_full_set_is_a_warning_on_every_node() {
 }
 
 #[test]
+fn a_full_store_is_not_also_called_nearly_full() {
+    let mut node = Node::start(&["--eviction=noeviction", "--compress=none"]);
+    (0..40).for_each(|key| _ = node.put(&format!("key{key}"), &[1; 10_000]));
+    node.set_flags(&["--eviction=volatile-ttl", "--max-memory=128KiB"]).restart();
+    let printed = node.run("status").is(1, &["the memory is full"]).text();
+    assert!(!printed.contains("nearly full"), "{printed}");
+}
+
+#[test]
 fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
     let site = Site::new();
     let mut primary = site.start("a", &["--node-id", "a"]);
@@ -104,7 +113,8 @@ fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
         until_column(node, "role", &["primary", "read replica", "read replica"]);
         until_complete(node, 1);
     }
-    let printed: Value = serde_json::from_str(&primary.run("status --json").out).unwrap();
+    let printed: Value =
+        serde_json::from_str(&primary.site.run(&format!("status {} --json", primary.url())).out).unwrap();
     assert_eq!(printed["totals"]["keys"], 1);
 
     third.signal("STOP");

@@ -11,7 +11,7 @@ use crate::{
     node::{
         Node, Role,
         replication::{self, AGE_UNKNOWN, Link, Upstream},
-        role_name,
+        role, role_name,
     },
     replies::node::{Lag, Primary, Promotion, Replica, Replication},
 };
@@ -21,13 +21,20 @@ pub(crate) async fn get(State(app): Shared) -> Result<Response> {
 }
 
 pub(crate) async fn promote(State(app): Shared) -> Result<Response> {
-    let promotion = app.node.promote().await?;
-    Ok(json_reply(json!(Promotion {
+    Ok(promoted(&app.node.promote().await?))
+}
+
+pub(crate) async fn force_promotion(State(app): Shared) -> Result<Response> {
+    Ok(promoted(&app.node.promote_with(true).await?))
+}
+
+fn promoted(promotion: &role::Promotion) -> Response {
+    json_reply(json!(Promotion {
         role: role_name(Role::Primary).to_owned(),
         position: Some(promotion.position.to_string()),
         handed_over: promotion.is_handed_over,
         behind_ms: promotion.behind.map(|behind| behind.as_millis() as u64),
-    })))
+    }))
 }
 
 pub(crate) fn report(node: &Node) -> Value {

@@ -38,12 +38,13 @@ use crate::{
         error::{Code, Error},
         replication::Advertised,
         run_blocking,
-        upgrade::{FORMAT_HEADER, FORMAT_OPERATIONS, SourceFormat, too_new},
+        upgrade::{FORMAT_HEADER, FORMAT_OPERATIONS, too_new},
     },
     replication::{
         lease::{BackupProgress, Terms},
         record::PROTOCOL,
         source::{self, Reader},
+        status::Extras,
     },
 };
 
@@ -75,10 +76,14 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         more: B,
         #[serde(flatten)]
-        format: SourceFormat,
+        extras: Extras,
     }
-    let format = SourceFormat { format_version: app.node.config().format_version() };
-    Ok(json_reply(serde_json::to_value(Fields { status, more, format }).expect("a status is JSON")))
+    let sources = status.primary.as_ref().and_then(|_| app.node.topology().sources()).unwrap_or_default();
+    let extras = Extras {
+        format_version: app.node.config().format_version(),
+        sources: sources.nodes.iter().map(Address::to_name).collect(),
+    };
+    Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
 }
 
 pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Response> {

@@ -49,13 +49,6 @@ pub(crate) trait UpgradeSet: Send + Sync {
     fn upgrade(&self, version: u16) -> Upgraded<'_>;
 }
 
-/// A field of a node's status for its replicas and backups. Releases up to preview 3 leave it out.
-#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
-#[serde(default)]
-pub(crate) struct SourceFormat {
-    pub format_version: u16,
-}
-
 #[derive(Default)]
 pub(in crate::node) struct Gate {
     /// Held during an attempt. Holds the version that failed last, its error, and until when that error is reused.

@@ -69,10 +69,23 @@ pub enum Link {
 pub enum HandOver {
     /// The primary takes no more writes, and this node has everything.
     Done,
-    /// The primary still takes writes, and this node cannot follow it. Or a member of its replica set answers.
+    /// The primary still takes writes, and this node cannot follow it.
     Refused,
     /// The primary could not be reached.
     NoAnswer,
+}
+
+/// The answer to [`Order::TakeOver`].
+#[derive(Clone, Debug)]
+pub(crate) enum TakeOverAnswer {
+    /// What the followed node did.
+    Primary(HandOver),
+    /// This member of the followed replica set answers.
+    Member(Address),
+    /// This node, which is not the followed one, takes writes for the same data.
+    OtherPrimary(Address),
+    /// Another node may take writes, for this reason.
+    Unsure(String),
 }
 
 /// The order for the thread that follows a primary.
@@ -118,7 +131,7 @@ impl Replication {
     ///
     /// There is no deadline: a primary that hands over takes no more writes, and frames that it has not sent yet would be lost.
     /// The thread that follows it notices a silent primary within seconds.
-    pub(in crate::node) async fn take_over(&self, primary: Address) -> HandOver {
+    pub(in crate::node) async fn take_over(&self, primary: Address) -> TakeOverAnswer {
         let mut released = self.released.subscribe();
         self.released.send_replace(None);
         self.order(Order::TakeOver(primary));
@@ -126,40 +139,28 @@ impl Replication {
             .wait_for(Option::is_some)
             .await
             .ok()
-            .and_then(|released| *released)
-            .unwrap_or(HandOver::NoAnswer)
+            .and_then(|released| released.clone())
+            .unwrap_or(TakeOverAnswer::Primary(HandOver::NoAnswer))
     }
 
-    /// Records the primary's answer to [`Order::TakeOver`].
-    pub(crate) fn released(&self, outcome: HandOver) {
+    /// Records the answer to [`Order::TakeOver`].
+    pub(crate) fn released(&self, answer: TakeOverAnswer) {
         // The first answer counts.
         self.released.send_if_modified(|released| {
             let is_first = released.is_none();
-            *released = released.or(Some(outcome));
+            released.get_or_insert(answer);
             is_first
         });
     }
 
-    /// Sets the nodes that this replica could follow instead. Empty: the node that it follows is not in a replica set.
-    pub(crate) fn set_alternatives(&self, members: Vec<Address>) {
-        *self.alternatives.lock() = members;
-    }
-
-    /// The members of the replica set that this replica has met last.
-    pub(crate) fn alternatives(&self) -> Vec<Address> {
-        self.alternatives.lock().clone()
-    }
-
-    /// The node to follow next, after this one.
-    pub(crate) fn alternative(&self, to: &Address) -> Option<Address> {
-        let all = self.alternatives.lock();
-        let at = all.iter().position(|member| member == to).map_or(0, |at| at + 1);
-        all.get(at % all.len().max(1)).filter(|next| *next != to).cloned()
+    /// Records whether the node that this replica has met is in a replica set.
+    pub(crate) fn set_follows_a_set(&self, is_in_set: bool) {
+        self.follows_a_set.store(is_in_set, Ordering::SeqCst);
     }
 
     /// Whether the node that this replica follows is in a replica set.
     pub(crate) fn follows_a_set(&self) -> bool {
-        !self.alternatives.lock().is_empty()
+        self.follows_a_set.load(Ordering::SeqCst)
     }
 
     /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. The primary

@@ -125,6 +125,13 @@ pub(crate) struct Memory {
     pub disk_room: Option<u64>,
 }
 
+impl Memory {
+    /// Whether entries that cannot be evicted leave no room for writes.
+    pub fn is_full(&self) -> bool {
+        self.max_bytes.is_some_and(|max| self.unevictable_bytes >= max - max / 1000)
+    }
+}
+
 /// Whether this many bytes are over nine tenths of a limit.
 pub(crate) fn nearly_fills(bytes: u64, max: u64) -> bool {
     bytes > max / 10 * 9

@@ -72,9 +72,7 @@ impl HealthMonitor {
         }
         let has_all_items = state.memory.never_evicts
             && self.storage.settings().max_items.is_some_and(|max| stats.items >= max);
-        if has_all_items
-            || stats.max_bytes.is_some_and(|max| state.memory.unevictable_bytes >= max - max / 1000)
-        {
+        if has_all_items || state.memory.is_full() {
             let full = Finding::new(
                 Bad,
                 "Writes are refused: the memory is full of entries that the eviction policy keeps.",
@@ -196,8 +194,12 @@ impl HealthMonitor {
                     format!("Old data: this replica no longer receives writes from {primary}."),
                 )
                 .because(why);
-                let lost = if self.log.replication.follows_a_set() { "whole replica set" } else { "primary" };
-                let next = format!("If the {lost} is lost for good, promote this replica:");
+                let next = match self.topology.sources().is_some_and(|sources| !sources.nodes.is_empty()) {
+                    true => {
+                        "Other nodes may still take writes. Only if all of them are lost for good, promote this replica:"
+                    }
+                    false => "If the primary is lost for good, promote this replica:",
+                };
                 state.refuse_writes(old.next(next).run("promote THIS-NODE"));
             }
         }

@@ -89,6 +89,7 @@ impl HealthMonitor {
         let is_explained = |name: &str| match name {
             "log" | "threads" | "scrub" | "zones" | "import" => true,
             "disk" | "writes" | "members" | "primary" => is_set_explained,
+            "memory" => memory.is_full(),
             "cluster" => is_cluster_explained || !reads,
             _ => false,
         };

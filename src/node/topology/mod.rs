@@ -11,7 +11,9 @@ pub(crate) mod zone_state;
 
 use std::{sync::Arc, time::Duration};
 
-use self::{cluster::ClusterState, greeting::Greeting, throttle::Throttle, zone_state::Zones};
+use self::{
+    cluster::ClusterState, greeting::Greeting, role::sources::Sources, throttle::Throttle, zone_state::Zones,
+};
 use crate::{
     node::{
         configuration::ConfigStore,
@@ -34,6 +36,8 @@ pub(crate) struct Topology {
     pub survey: Survey,
     /// The last report of this set's primary, and when it was made or received.
     sizing: Mutex<Option<(Duration, Sizing)>>,
+    /// The sources of this read replica, once the node that it follows has named them.
+    sources: Mutex<Option<Sources>>,
     /// Held during a promotion.
     promotion: tokio::sync::Mutex<()>,
     /// Held while the file `ROLE` is changed.
@@ -52,6 +56,7 @@ impl Topology {
             greeting: Default::default(),
             survey: Default::default(),
             sizing: Default::default(),
+            sources: Default::default(),
             promotion: Default::default(),
             deciding: Default::default(),
         })

@@ -7,9 +7,10 @@
 //! it stops taking writes, and then the replica, before it begins its term. After a crash in between, the next start completes
 //! the change.
 
-mod followed_set;
 pub(crate) mod origin;
+mod promotion;
 pub(crate) mod restored;
+pub(crate) mod sources;
 
 use std::{collections::BTreeMap, io::Write as _, path::Path, time::Duration};
 
@@ -20,13 +21,12 @@ use emberkeep_storage::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use self::followed_set::FollowedSet;
+use self::sources::StoredSources;
 use super::Topology;
 use crate::node::{
-    blocking::run_blocking,
     error::{Code, Error, Result},
     export::NewFile,
-    replication::{HandOver, Link, Order, Upstream, show_id},
+    replication::{Order, show_id},
 };
 
 /// Why two nodes do not form a replica set.
@@ -118,7 +118,7 @@ impl Decision {
     /// # Errors
     /// `Io`.
     pub fn save(&self, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
-        save(self, &FollowedSet::load(vfs, data_dir), vfs, data_dir)
+        save(self, &StoredSources::load(vfs, data_dir), vfs, data_dir)
     }
 
     /// The id and the address of this node in its replica set, once that is formed.
@@ -173,17 +173,17 @@ fn load<T: Default + DeserializeOwned>(vfs: &dyn Vfs, data_dir: &Path) -> Result
     }
 }
 
-fn save(decision: &Decision, followed: &FollowedSet, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
+fn save(decision: &Decision, sources: &StoredSources, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
     #[derive(Serialize)]
     struct Both<'a> {
         #[serde(flatten)]
         decision: &'a Decision,
         #[serde(flatten)]
-        followed: &'a FollowedSet,
+        sources: &'a StoredSources,
     }
     let save = || {
         let mut file = NewFile::create(vfs, data_dir, ROLE_FILE, "ROLE.tmp")?;
-        serde_json::to_writer(&mut file, &Both { decision, followed })?;
+        serde_json::to_writer(&mut file, &Both { decision, sources })?;
         file.write_all(b"\n")?;
         file.publish()
     };
@@ -283,11 +283,7 @@ impl Topology {
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
         let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
-        let left = decision.left.filter(|_| !decision.left_knows);
-        if left.is_some() {
-            self.recall_followed_set();
-        }
-        self.log.replication.order(Order::Lead(left));
+        self.log.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
         Ok(())
     }
 
@@ -355,101 +351,6 @@ impl Topology {
         }
         self.hand_over(successor).map(drop)
     }
-
-    /// Carries out a promotion, which must not be cancelled. `prepare` runs just before the new term begins.
-    pub(in crate::node) async fn promote_to_the_end(
-        &self,
-        prepare: impl Future<Output = Result<()>>,
-    ) -> Result<Promotion> {
-        self.refuse_fixed_role()?;
-        let _turn = self.promotion.lock().await;
-        if self.log.role() == Role::Primary {
-            return Err(Error::invalid("this node is a primary already"));
-        }
-        // An incomplete copy is refused before the primary hands over.
-        self.storage.engine.count(0).map_err(Error::from_engine)?;
-        self.recall_followed_set();
-        let upstream = self.log.upstream();
-        let hand_over = match &upstream {
-            Some(Upstream { link: Link::Following | Link::Copying(..), .. })
-                if self.log.replication.follows_a_set() =>
-            {
-                HandOver::Refused
-            }
-            Some(Upstream { primary, .. }) => self.log.replication.take_over(primary.clone()).await,
-            None => HandOver::NoAnswer,
-        };
-        if let (HandOver::Refused, Some(Upstream { primary, .. })) = (hand_over, &upstream)
-            && self.log.replication.follows_a_set()
-        {
-            self.log.replication.order(Order::Follow(primary.clone()));
-            let what = "is in a replica set, which elects its primary by itself, so this replica cannot take over while a member \
-                        answers. If most members are lost for good, run `cluster recover` on one that is left. For an independent \
-                        copy restore a backup";
-            return Err(Error::invalid(format!("{primary} {what}")));
-        }
-        let is_handed_over = hand_over == HandOver::Done;
-        // Read again, because the primary may have become a replica meanwhile.
-        if let Some(Upstream { primary, follows: Some(first), .. }) =
-            self.log.upstream().filter(|_| !is_handed_over)
-        {
-            self.log.replication.order(Order::Follow(primary.clone()));
-            let what = "this node follows a replica, which cannot hand over: promote that one, or let this node follow";
-            return Err(Error::invalid(format!("{what} {first} first, followed={primary}")));
-        }
-        if let (HandOver::Refused, Some(Upstream { primary, .. })) = (hand_over, &upstream) {
-            self.log.replication.order(Order::Follow(primary.clone()));
-            let what = "takes writes, and this node cannot take over from it, because it does not follow it: see /health. To \
-                        promote this node without the latest data of that server, stop that server first";
-            return Err(Error::invalid(format!("{primary} {what}")));
-        }
-        self.log.replication.order(Order::Idle);
-        let behind = upstream
-            .as_ref()
-            .and_then(|upstream| upstream.current_at)
-            .map(|at| self.storage.uptime_since(at));
-        let left = upstream.map(|upstream| upstream.primary);
-        match self.begin_term(left.clone(), prepare).await {
-            Ok(position) => {
-                tracing::warn!(
-                    "this node takes writes now, position={position} handed_over={is_handed_over}"
-                );
-                self.log.replication.order(Order::Lead(left));
-                Ok(Promotion { position, is_handed_over, behind })
-            }
-            Err(error) => {
-                let nobody =
-                    if is_handed_over { ", which takes no more writes: promote one of them" } else { "" };
-                if let Some(left) = left {
-                    tracing::error!("this node was not promoted and still follows {left}{nobody}: {error}");
-                    self.log.replication.order(Order::Follow(left));
-                }
-                Err(error)
-            }
-        }
-    }
-
-    /// Stores the decision, and then becomes the primary. Returns the position before that.
-    async fn begin_term(
-        &self,
-        left: Option<Address>,
-        prepare: impl Future<Output = Result<()>>,
-    ) -> Result<Position> {
-        let position = self.storage.engine.position().await.map_err(Error::from_engine)?;
-        prepare.await?;
-        self.decide(Decision { left: left.clone(), ..Decision::default() })?;
-        // If the power fails from here on, the next start begins the term.
-        let engine = self.storage.engine.clone();
-        let promoted = run_blocking(move || engine.promote().map_err(Error::from_engine)).await;
-        if promoted.is_err()
-            && let Err(error) = self.decide(Decision { follows: left, ..Decision::default() })
-        {
-            tracing::error!(
-                "a restart would make this node a primary, because its role could not be stored: {error}"
-            );
-        }
-        promoted.map(|()| position)
-    }
 }
 
 #[cfg(test)]
@@ -457,7 +358,10 @@ mod tests {
     use emberkeep_storage::sim::disk::SimDisk;
 
     use super::*;
-    use crate::node::Node;
+    use crate::node::{
+        Node,
+        replication::{HandOver, TakeOverAnswer},
+    };
     use std::sync::Arc;
 
     #[test]
@@ -504,7 +408,7 @@ mod tests {
             let answer = async {
                 let is_asked = |order: &Order| matches!(order, Order::TakeOver(_));
                 node.replication().orders().wait_for(is_asked).await.unwrap();
-                node.replication().released(HandOver::NoAnswer);
+                node.replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
             };
             tokio::join!(node.promote(), answer).0
         };

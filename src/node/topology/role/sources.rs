@@ -1,0 +1,66 @@
+//! The sources of a read replica: the nodes that can go on taking writes when the node that it follows is down.
+//!
+//! They are the members of that node's replica set, or in a chain all nodes before it. A promotion asks them first. From format
+//! version 4 the file `ROLE` keeps them beside the [`Decision`]; with older data a restart forgets them.
+
+use std::path::Path;
+
+use emberkeep_client::Address;
+use emberkeep_storage::vfs::Vfs;
+use serde::{Deserialize, Serialize};
+
+use super::{Decision, REPLICAS_MAX, Topology, load, save};
+use crate::node::{configuration::upgrade::FORMAT_OPERATIONS, error::Result};
+
+/// The sources of a read replica. That of a lone primary has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sources {
+    pub nodes: Vec<Address>,
+    /// They form the replica set of the followed node, so the replica may follow any of them.
+    pub are_members: bool,
+}
+
+/// The part of the file that format version 4 adds.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredSources {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sources: Option<Sources>,
+}
+
+impl StoredSources {
+    /// The sources of an unreadable file are unknown. [`Decision::load`] reports the error.
+    pub(super) fn load(vfs: &dyn Vfs, data_dir: &Path) -> StoredSources {
+        load(vfs, data_dir).unwrap_or_default()
+    }
+}
+
+impl Topology {
+    /// The sources of this read replica, if they are known. May read a file.
+    pub(crate) fn sources(&self) -> Option<Sources> {
+        let named = self.sources.lock().clone();
+        named.or_else(|| StoredSources::load(&*self.storage.vfs, self.storage.data_dir()).sources)
+    }
+
+    /// Records the sources that the followed node has just named.
+    ///
+    /// # Errors
+    /// `Io`: they are known only until a restart.
+    pub(crate) fn remember_sources(&self, mut sources: Sources) -> Result<()> {
+        if self.log.is_member() {
+            return Ok(());
+        }
+        *self.sources.lock() = Some(sources.clone());
+        if self.storage.engine.format_version() < FORMAT_OPERATIONS || self.storage.is_memory_only() {
+            return Ok(());
+        }
+        // The length of the file is limited.
+        sources.nodes.truncate(REPLICAS_MAX);
+        let stored = StoredSources { sources: Some(sources) };
+        let _turn = self.deciding.lock();
+        let (vfs, dir) = (&*self.storage.vfs, self.storage.data_dir());
+        if stored == StoredSources::load(vfs, dir) {
+            return Ok(());
+        }
+        save(&Decision::load(vfs, dir)?, &stored, vfs, dir)
+    }
+}

@@ -1,0 +1,116 @@
+//! A read replica learns its sources from the node that it follows, and asks them before a promotion.
+
+use std::{convert::Infallible, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    failover::is_same,
+    peer::{NoReply::NotReady, Peer},
+    status::{Extras, Status},
+};
+use crate::node::{Node, replication::TakeOverAnswer, role::sources::Sources};
+
+/// How long a promotion waits for a source.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// How long it waits for a rejection by the followed node, which has already failed to answer.
+const REJECTS_WITHIN: Duration = Duration::from_secs(2);
+/// How often a connected replica asks for its sources again.
+const REFRESH_EVERY: Duration = Duration::from_secs(5);
+
+fn has_same_data(node: &Node, status: &Status) -> bool {
+    status.data_set().ok() == node.engine().data_set().ok()
+}
+
+/// Records the sources in the status of the followed node. A node with other data says nothing about this data set.
+pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &Extras) {
+    if !has_same_data(node, status) {
+        return;
+    }
+    let are_members = !status.members.is_empty();
+    node.replication().set_follows_a_set(are_members);
+    let names = match &status.primary {
+        _ if are_members => Vec::from_iter(&status.members),
+        Some(primary) => [primary].into_iter().chain(&extras.sources).collect(),
+        None if status.is_primary() => Vec::new(),
+        // A replica names no primary during a promotion, which may still be refused.
+        None => return,
+    };
+    let mut nodes = Vec::new();
+    for address in names.into_iter().filter_map(|name| Address::named(name, followed.host()).ok()) {
+        // After an interrupted handover two nodes follow each other, and would extend each other's list.
+        if !nodes.contains(&address) {
+            nodes.push(address);
+        }
+    }
+    remember(node, Sources { nodes, are_members });
+}
+
+/// Records the sources. A replica that cannot store them goes on following.
+pub(super) fn remember(node: &Node, sources: Sources) {
+    if let Err(error) = node.topology().remember_sources(sources) {
+        tracing::warn!("after a restart, this replica may not know which nodes take its writes: {error}");
+    }
+}
+
+/// Runs beside the stream of the log, because members and the format version change without ending that stream.
+pub(super) async fn refresh(node: &Node, followed: Peer) -> Infallible {
+    loop {
+        sleep(REFRESH_EVERY).await;
+        if !node.is_member()
+            && let Ok((status, extras)) = followed.status_with_extras().await
+        {
+            learn(node, followed.address(), &status, &extras);
+        }
+    }
+}
+
+/// The member to follow instead of one that is down.
+pub(super) fn next_member(node: &Node, lost: &Address) -> Option<Address> {
+    let members = node.topology().sources().filter(|sources| sources.are_members)?.nodes;
+    let at = members.iter().position(|member| member == lost);
+    // After a restart, an address outside the stored members may be a new primary that the operator has named.
+    if !node.replication().follows_a_set() && !members.iter().any(|member| is_same(member, lost)) {
+        return None;
+    }
+    members.into_iter().cycle().nth(at.map_or(0, |at| at + 1)).filter(|next| next != lost)
+}
+
+/// Why a promotion without a handover could leave two primaries, if there is a reason.
+pub(super) async fn objection(node: &Node, followed: &Peer, key: Option<&PeerKey>) -> Option<TakeOverAnswer> {
+    let sources = node.topology().sources();
+    // Every election raises the term, so no replica set has written data of term 0.
+    if sources.is_none() && node.stats().appended.term() > 0 {
+        let why = "this replica has not reached its primary since its startup, and does not know whether that one is in a replica set";
+        return Some(TakeOverAnswer::Unsure(why.to_owned()));
+    }
+    let ask = |source| timeout(ANSWERS_WITHIN, ask(node, Peer::new(source, key.cloned())));
+    let answers = join_all(sources.unwrap_or_default().nodes.into_iter().map(ask));
+    // A primary that rejects this node would also reject the news of its promotion.
+    let (answers, rejection) = tokio::join!(answers, timeout(REJECTS_WITHIN, followed.refusal()));
+    let answers = answers.into_iter().filter_map(|answer| answer.ok()?);
+    // An operator can overrule only `Unsure`, so it comes last.
+    answers
+        .chain(rejection.ok().flatten().map(unsure))
+        .min_by_key(|answer| matches!(answer, TakeOverAnswer::Unsure(_)))
+}
+
+fn unsure(why: String) -> TakeOverAnswer {
+    TakeOverAnswer::Unsure(format!("a node that may have this data is running ({why})"))
+}
+
+async fn ask(node: &Node, source: Peer) -> Option<TakeOverAnswer> {
+    let address = source.address().clone();
+    let why = match source.status().await {
+        Ok(status) if !has_same_data(node, &status) => return None,
+        Ok(status) if !status.members.is_empty() => return Some(TakeOverAnswer::Member(address)),
+        Ok(status) if status.is_primary() => return Some(TakeOverAnswer::OtherPrimary(address)),
+        // After an interrupted handover the source is this node, which names no primary while it takes over.
+        Ok(status) => format!("{address} follows {}", status.primary?),
+        Err(NotReady(why)) => why,
+        Err(_) => source.refusal().await?,
+    };
+    Some(unsure(why))
+}

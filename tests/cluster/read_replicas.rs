@@ -1,0 +1,175 @@
+//! Read replicas of a set or in a chain: none is promoted beside a node that takes writes.
+
+use std::fs;
+
+use super::members::start_spare;
+use crate::support::{Cluster, Node, Security, Site, budget, wait::eventually};
+
+const FORMAT_3: &[&str] = &["--format-version", "3"];
+
+/// A read replica that has received a write.
+fn replica_of(node: &Node) -> Node {
+    node.insist("PUT", "/v1/keys/before", b"1");
+    let replica = node.start_replica(&[]);
+    replica.insist("GET", "/v1/keys/before", b"");
+    replica
+}
+
+fn restart_without(replica: &mut Node, followed: &mut Node) {
+    replica.kill();
+    followed.kill();
+    replica.spawn();
+    replica.says("cannot reach");
+    replica.wait_serving();
+}
+
+fn role_file(node: &Node) -> String {
+    fs::read_to_string(node.data_dir.join("ROLE")).unwrap()
+}
+
+#[test]
+fn a_replica_outside_of_the_set_follows_it_whichever_node_dies() {
+    let mut set = Cluster::set(&[]);
+    let primary = set.primary();
+    let followed = (primary + 1) % 3;
+    let replica = set[followed].start_replica(&[]);
+    let write = |key: &str| {
+        replica.insist("PUT", &format!("/v1/keys/{key}"), b"1");
+        replica.insist("GET", &format!("/v1/keys/{key}"), b"");
+    };
+    write("before");
+    // There would be two primaries.
+    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
+    set[followed].kill();
+    // The replica waits some seconds before it follows another member.
+    assert_eq!(replica.request("POST", "/v1/promote", b"").status, 400);
+    write("after");
+}
+
+#[test]
+fn a_read_replica_that_restarts_while_its_member_is_down_is_not_promoted_beside_the_set() {
+    let mut set = Cluster::set(&[]);
+    let followed = set.primary();
+    let mut replica = replica_of(&set[followed]);
+    restart_without(&mut replica, &mut set[followed]);
+    for line in ["promote", "promote --force"] {
+        replica.run(line).is(2, &["while a member answers"]);
+    }
+    replica.insist("PUT", "/v1/keys/after", b"1");
+}
+
+#[test]
+fn a_read_replica_that_restarts_while_its_member_is_down_follows_another_one() {
+    let mut set = Cluster::set(&[]);
+    let mut replica = replica_of(&set[0]);
+    restart_without(&mut replica, &mut set[0]);
+    set[1].insist("PUT", "/v1/keys/after", b"1");
+    replica.insist("GET", "/v1/keys/after", b"");
+}
+
+#[test]
+fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_promoted() {
+    let mut set = Cluster::set(&[]);
+    let followed = set.primary();
+    let replica = replica_of(&set[followed]);
+    set.iter_mut().for_each(Node::kill);
+    replica.insist("POST", "/v1/promote", b"");
+    let others = [1, 2].map(|turn| (followed + turn) % 3);
+    others.iter().for_each(|node| set[*node].spawn());
+    others.iter().for_each(|node| set[*node].wait_serving());
+    for node in [&replica, &set[others[0]], &set[others[1]]] {
+        eventually(|| node.health().contains("another server takes writes"));
+    }
+}
+
+#[test]
+fn with_format_3_a_restarted_replica_of_a_set_is_promoted_only_by_force() {
+    let mut set = Cluster::set(FORMAT_3);
+    let mut replica = replica_of(&set[0]);
+    assert!(!role_file(&replica).contains("sources"), "a released format does not change");
+    restart_without(&mut replica, &mut set[0]);
+    replica.run("promote").is(2, &["promote --force"]);
+    assert!(replica.say("REPLICAOF NO ONE").contains("promote --force"));
+    (1..3).for_each(|node| set[node].kill());
+    replica.run("promote --force").is(0, &["accepts writes now"]);
+    assert_eq!(replica.say("INCR before"), ":2");
+}
+
+#[test]
+fn with_format_3_a_restarted_replica_of_a_lone_primary_needs_no_force() {
+    let mut primary = Node::start(FORMAT_3);
+    let mut replica = replica_of(&primary);
+    restart_without(&mut replica, &mut primary);
+    replica.run("promote").is(0, &[]);
+}
+
+#[test]
+fn a_connected_replica_stores_its_members_after_an_upgrade_and_after_a_replacement() {
+    budget::reserve(5);
+    let mut set = Cluster::set(FORMAT_3);
+    let primary = set.primary();
+    let replica = replica_of(&set[primary]);
+    let is_stored = |node: &Node| role_file(&replica).contains(&format!(":{}\"", node.http.port()));
+    set[primary].run("cluster upgrade --to 4").is(0, &[]);
+    eventually(|| set.iter().all(is_stored));
+    let (old, new) = ((primary + 1) % 3, start_spare(&mut set));
+    set[primary].run(&format!("cluster replace node{old} {}", set[new].url())).is(0, &[]);
+    eventually(|| is_stored(&set[new]) && !is_stored(&set[old]));
+}
+
+#[test]
+fn a_member_that_is_starting_keeps_a_replica_from_being_promoted_without_force() {
+    let mut set = Cluster::set(&[]);
+    let replica = replica_of(&set[0]);
+    set.iter_mut().for_each(Node::kill);
+    // Without data and peers its startup does not end.
+    set[1].lose_disk();
+    set[1].spawn();
+    eventually(|| set[1].ask("GET", "/livez", &[], b"").is_ok());
+    replica.says("cannot reach");
+    replica.run("promote").is(2, &["is running", "promote --force"]);
+    replica.run("promote --force").is(0, &[]);
+}
+
+#[test]
+fn the_end_of_a_broken_chain_is_promoted_only_while_its_primary_is_down() {
+    let mut primary = Node::start(&[]);
+    let mut middle = replica_of(&primary);
+    let mut end = replica_of(&middle);
+    restart_without(&mut end, &mut middle);
+    assert!(end.health().contains("Other nodes may still take writes"));
+    for line in ["promote", "promote --force"] {
+        end.run(line).is(2, &["takes writes for this data"]);
+    }
+    primary.kill();
+    end.run("promote").is(0, &[]);
+    // The confirmation of another replica does not end the search for the primary.
+    middle.serve();
+    end.says("knows that this node is its successor");
+    end.restart();
+    primary.serve();
+    end.put("after", b"2");
+    eventually(|| primary.get("after").is_some());
+}
+
+#[test]
+fn the_end_of_a_chain_asks_all_members_of_its_set() {
+    budget::reserve(5);
+    let mut set = Cluster::set(&[]);
+    let mut middle = replica_of(&set[0]);
+    let mut end = replica_of(&middle);
+    set[0].kill();
+    restart_without(&mut end, &mut middle);
+    end.run("promote").is(2, &["while a member answers"]);
+}
+
+#[test]
+fn a_replica_that_its_primary_rejects_is_not_promoted_without_force() {
+    let mut primary = Site::with(Security::TlsAndKeys).start("primary", &[]);
+    let replica = replica_of(&primary);
+    primary.variables.push(("EMBERKEEP_PEER_KEY".into(), "another-key-of-the-peers".into()));
+    primary.restart();
+    replica.run("promote").is(2, &["is running", "promote --force"]);
+    primary.kill();
+    replica.run("promote").is(0, &[]);
+}
