@@ -143,19 +143,24 @@ fn or_here(path: &Path) -> &Path {
 fn flock(file: fs::File) -> io::Result<Option<Box<dyn DirLock>>> {
     // Qualified, because std has methods of similar names on `File`.
     match fs2::FileExt::try_lock_exclusive(&file) {
-        Ok(()) => Ok(Some(Box::new(OsLock { _file: file }))),
+        Ok(()) => Ok(Some(Box::new(OsLock(file)))),
         Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(None),
         Err(e) => Err(e),
     }
 }
 
-/// The lock lives as long as this descriptor.
+/// A locked descriptor.
 #[derive(Debug)]
-struct OsLock {
-    _file: fs::File,
-}
+struct OsLock(fs::File);
 
 impl DirLock for OsLock {}
+
+impl Drop for OsLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread is spawning shares the descriptor until its exec.
+        fs2::FileExt::unlock(&self.0).ok();
+    }
+}
 
 /// A file, and its [`File::sync_step`].
 #[derive(Debug)]
@@ -245,5 +250,12 @@ mod tests {
     fn the_sync_step_grows_with_the_time_of_a_sync() {
         let steps = [0, 4, 10, 1000].map(|ms| step_after(Duration::from_millis(ms)));
         assert_eq!(steps, [256 << 10, 256 << 10, 640_000, 4 << 20]);
+    }
+
+    #[test]
+    fn a_lock_ends_although_its_descriptor_was_inherited() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        drop(flock(file.as_file().try_clone().unwrap()).unwrap().unwrap());
+        assert!(flock(file.reopen().unwrap()).unwrap().is_some());
     }
 }
