@@ -42,7 +42,7 @@ use crate::{
         replication::Advertised,
         upgrade::FORMAT_MAX,
     },
-    placement::{FIRST, Placement, Slots},
+    placement::{FIRST, Map, Placement, Slots},
     replica_set::members::Members,
     replication::status::Status,
 };
@@ -250,38 +250,38 @@ impl Cluster {
         })
     }
 
-    /// Reports by way of `--join`, because the first set has not answered at its known addresses, with the error `silence`. If it
-    /// answers at another one, it is told that: a set of one node does not know its own.
-    async fn find_first(
-        &self,
-        placement: &Placement,
-        join: Option<&Address>,
-        report: &Request,
-        silence: Error,
-    ) -> Result<()> {
-        let known = placement.map.nodes(FIRST);
-        let is_new = |at: &Address| known.iter().all(|node| node.http != *at);
-        let Some(join) = join.filter(|join| is_new(join)) else {
-            let what =
-                "the first set of this restored cluster is unknown: restart with --join and its address";
-            return Err(if known.is_empty() { Error::new(Code::Behind, what) } else { silence });
+    /// Reports to the first set, by way of `--join` if it is silent at its known addresses. If it answers at another one, it is
+    /// told that: a set of one node does not know its own.
+    async fn report_to_first(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
+        let (report, known) = (self.report(placement)?, placement.map.nodes(FIRST));
+        let is_new = |at: &Address, map: &Map| map.nodes(FIRST).iter().all(|node| node.http != *at);
+        let only = |http: &Address| vec![Advertised { http: http.clone(), resp: None }];
+        let cluster = Some(placement.map.cluster.as_str());
+        let (reply, first) = match ask(&*self.transport, known, cluster, &report).await {
+            Err(silence) if silence.code() == Code::Behind => {
+                let Some(join) = join.filter(|join| is_new(join, &placement.map)) else {
+                    let what = "the first set of this restored cluster is unknown: restart with --join and its address";
+                    return Err(if known.is_empty() { Error::new(Code::Behind, what) } else { silence });
+                };
+                ask(&*self.transport, &only(join), cluster, &report).await?
+            }
+            // A node that has handed over knows a successor on its own machine by a loopback address, which other machines cannot use.
+            Ok((reply, first)) if known.len() == 1 => {
+                (reply, Address::named(&first.to_name(), known[0].http.host()).unwrap_or(first))
+            }
+            answer => answer?,
         };
-        let by_way_of = |http: &Address| {
-            let mut placement = placement.clone();
-            placement
-                .map
-                .sets
-                .entry(FIRST)
-                .and_modify(|first| first.nodes = vec![Advertised { http: http.clone(), resp: None }]);
-            placement
-        };
-        let (_, first) =
-            ask(&*self.transport, by_way_of(join).map.nodes(FIRST), Some(&placement.map.cluster), report)
-                .await?;
-        let placement = by_way_of(&first);
-        self.consult(&placement, report).await?;
-        if is_new(&first)
-            && let Reply::Joined(_, common) = self.ask_first(&placement, &self.join_request(&first)?).await?
+        if !is_new(&first, &placement.map) {
+            return self.adopt(placement, reply).await;
+        }
+        let mut moved = placement.clone();
+        moved.map.sets.entry(FIRST).and_modify(|set| set.nodes = only(&first));
+        self.adopt(&moved, reply).await?;
+        // The same request would bring a set that has left back into the cluster.
+        let now = self.placement()?;
+        if now.map.sets.contains_key(&now.own)
+            && is_new(&first, &now.map)
+            && let Reply::Joined(_, common) = self.ask_first(&moved, &self.join_request(&first)?).await?
         {
             self.take_over(common).await?;
         }
@@ -300,13 +300,7 @@ impl Cluster {
         if placement.own == FIRST {
             self.plan(memory, placement).await?;
         } else if memory.begins_round() {
-            let report = self.report(placement)?;
-            let reported = match self.consult(placement, &report).await {
-                Err(error) if error.code() == Code::Behind => {
-                    self.find_first(placement, join, &report, error).await
-                }
-                reported => reported,
-            };
+            let reported = self.report_to_first(placement, join).await;
             self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
             self.confirm_map().await?;

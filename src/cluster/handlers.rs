@@ -186,7 +186,12 @@ impl Cluster {
 
     /// Asks the first set, and adopts its decisions.
     pub(super) async fn consult(&self, placement: &Placement, request: &Request) -> Result<()> {
-        match self.ask_first(placement, request).await? {
+        self.adopt(placement, self.ask_first(placement, request).await?).await
+    }
+
+    /// Acts on a reply of the first set.
+    pub(super) async fn adopt(&self, placement: &Placement, reply: Reply) -> Result<()> {
+        match reply {
             Reply::Map(common) => self.take_over(common).await,
             // The first set was restored from a backup, or most of its nodes were lost.
             Reply::Behind => {
