@@ -48,26 +48,11 @@ const POLL: Duration = Duration::from_millis(50);
 pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
     let others =
         node.topology().sources().unwrap_or_default().nodes.into_iter().filter(|source| source != left);
-    let others = join_all(others.map(|source| tell_source(node, source, key.clone())));
+    let others = join_all(others.map(|source| tell(node, source, key.clone())));
     // Until all of them know, a restart must inform them again.
     let (has_confirmed, _) = tokio::join!(tell(node, left.clone(), key.clone()), others);
     if has_confirmed && let Err(error) = node.topology().old_primary_knows() {
         tracing::warn!("{left} will be informed again after a restart: {error}");
-    }
-}
-
-/// Informs a source, unless it has the current run of this node: after an interrupted handover, this node is its own source.
-async fn tell_source(node: &Node, source: Address, key: Option<PeerKey>) {
-    let peer = Peer::new(source.clone(), key.clone());
-    let status = loop {
-        match peer.status().await {
-            Ok(status) => break status,
-            Err(_) => sleep(AGAIN).await,
-        }
-    };
-    let own = node.engine().runs().last().map(|(id, _)| show_id(*id));
-    if status.runs.first().map(|(id, _)| id) != own.as_ref() {
-        tell(node, source, key).await;
     }
 }
 
@@ -76,8 +61,15 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let peer = Peer::new(left.clone(), key);
     let Ok(data_set) = node.engine().data_set() else { return false };
     let mut told = String::new();
+    let own_run = node.engine().runs().last().map(|(id, _)| show_id(*id));
     loop {
-        let refused = match peer.succeed(node.names(), data_set, node.stats().appended.term()).await {
+        let answer = match peer.status().await {
+            // That node follows this one, or is this one: it may have moved to the address of its old primary.
+            Ok(status) if status.runs.first().map(|(id, _)| id) == own_run.as_ref() => Ok(()),
+            Err(silence @ (Lost(_) | NotReady(_))) => Err(silence),
+            _ => peer.succeed(node.names(), data_set, node.stats().appended.term()).await,
+        };
+        let refused = match answer {
             Ok(()) => {
                 tracing::info!("{left} knows that this node is its successor");
                 return true;

@@ -219,7 +219,8 @@ impl<'a> Connection<'a> {
             let pause = match next {
                 Next::Ask(request) => match self.ask(request).await {
                     Ok(()) => {
-                        lost_at = None;
+                        // A member may answer with its status, and yet lack the log that this node needs.
+                        lost_at.take_if(|_| !matches!(request, Request::Status));
                         can_hand_over = matches!(request, Request::Status | Request::Log(_)) && !has_copy;
                         // The primary has answered, so it still takes writes.
                         outcome = HandOver::Refused;
@@ -241,6 +242,7 @@ impl<'a> Connection<'a> {
                                 if let Some(copying) = &mut self.copying {
                                     copying.failed(&why, matches!(request, Request::Snapshot(_)));
                                 }
+                                lost_at.take_if(|_| *self.follower.link() == Link::Following);
                                 self.follower.lost(&why);
                                 if lost_at.get_or_insert_with(Instant::now).elapsed() > LOST_MAX {
                                     self.try_another_member();
@@ -320,12 +322,6 @@ impl<'a> Connection<'a> {
                     self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
                 }
                 let (status, extras) = status?;
-                let seen_from_here =
-                    |name: &Option<String>| Address::named(name.as_ref()?, self.primary.host()).ok();
-                let (resp, follows) = (seen_from_here(&status.resp), seen_from_here(&status.primary));
-                self.node.replication().report(&self.primary, |upstream| {
-                    (upstream.resp, upstream.follows) = (resp, follows);
-                });
                 let met = self.follower.met(&status);
                 if met.is_ok() && extras.format_version > self.node.config().format_version() {
                     self.node

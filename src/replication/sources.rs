@@ -24,8 +24,15 @@ fn has_same_data(node: &Node, status: &Status) -> bool {
     status.data_set().ok() == node.engine().data_set().ok()
 }
 
-/// Records the sources in the status of the followed node. A node with other data says nothing about this data set.
+/// Records the addresses in the status of the followed node.
 pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &Extras) {
+    let seen_from_here = |name: &String| Address::named(name, followed.host()).ok();
+    let head = status.primary.as_ref().map(|primary| extras.head.as_ref().unwrap_or(primary));
+    node.replication().report(followed, |upstream| {
+        upstream.resp = status.resp.as_ref().and_then(seen_from_here);
+        upstream.follows = head.and_then(seen_from_here);
+    });
+    // A node with other data knows nothing about the sources of this data.
     if !has_same_data(node, status) {
         return;
     }
@@ -39,13 +46,15 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
         None => return,
     };
     let mut nodes = Vec::new();
-    for address in names.into_iter().filter_map(|name| Address::named(name, followed.host()).ok()) {
+    for address in names.into_iter().filter_map(seen_from_here) {
         // After an interrupted handover two nodes follow each other, and would extend each other's list.
         if !nodes.contains(&address) {
             nodes.push(address);
         }
     }
-    remember(node, Sources { nodes, are_members });
+    let siblings =
+        extras.replicas.iter().filter_map(seen_from_here).filter(|at| !nodes.contains(at)).collect();
+    remember(node, Sources { nodes, are_members, siblings });
 }
 
 /// Records the sources. A replica that cannot store them goes on following.
@@ -86,15 +95,20 @@ pub(super) async fn objection(node: &Node, followed: &Peer, key: Option<&PeerKey
         let why = "this replica has not reached its primary since its startup, and does not know whether that one is in a replica set";
         return Some(TakeOverAnswer::Unsure(why.to_owned()));
     }
-    let ask = |source| timeout(ANSWERS_WITHIN, ask(node, Peer::new(source, key.cloned())));
-    let answers = join_all(sources.unwrap_or_default().nodes.into_iter().map(ask));
+    let Sources { nodes, siblings, .. } = sources.unwrap_or_default();
+    let ask_all = async |nodes: Vec<Address>| {
+        let asked =
+            nodes.into_iter().map(|at| timeout(ANSWERS_WITHIN, ask(node, Peer::new(at, key.cloned()))));
+        join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?)
+    };
     // A primary that rejects this node would also reject the news of its promotion.
-    let (answers, rejection) = tokio::join!(answers, timeout(REJECTS_WITHIN, followed.refusal()));
-    let answers = answers.into_iter().filter_map(|answer| answer.ok()?);
+    let rejection = timeout(REJECTS_WITHIN, followed.refusal());
+    let (of_sources, of_siblings, rejection) = tokio::join!(ask_all(nodes), ask_all(siblings), rejection);
+    let is_unsure = |answer: &TakeOverAnswer| matches!(answer, TakeOverAnswer::Unsure(_));
+    // A sibling is expected to run, so it counts only if it takes writes.
+    let answers = of_sources.chain(of_siblings.filter(|answer| !is_unsure(answer)));
     // An operator can overrule only `Unsure`, so it comes last.
-    answers
-        .chain(rejection.ok().flatten().map(unsure))
-        .min_by_key(|answer| matches!(answer, TakeOverAnswer::Unsure(_)))
+    answers.chain(rejection.ok().flatten().map(unsure)).min_by_key(is_unsure)
 }
 
 fn unsure(why: String) -> TakeOverAnswer {

@@ -1,10 +1,11 @@
 //! The status that a node reports to its peers: its data set, its history and its role.
 
+use emberkeep_client::Address;
 use emberkeep_storage::{DataSet, Engine, Error, Lsn, Position, Role};
 use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
-use crate::node::{replication::show_id, role_name};
+use crate::node::{Node, replication::show_id, role_name};
 
 /// Runs that a node reports, so that another one can find where their histories diverge.
 const RUNS_MAX: usize = 100;
@@ -41,9 +42,25 @@ pub struct Status {
 #[serde(default)]
 pub(crate) struct Extras {
     pub format_version: u16,
-    /// The sources of a read replica, as by `Address::to_name`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    /// The first node of a read replica's chain. All addresses are as by [`Address::to_name`].
+    pub head: Option<String>,
+    /// The sources of a read replica.
     pub sources: Vec<String>,
+    /// The nodes that read the log of this one.
+    pub replicas: Vec<String>,
+}
+
+impl Extras {
+    pub fn of(node: &Node) -> Extras {
+        let upstream = node.upstream().filter(|_| !node.is_member());
+        let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
+        Extras {
+            format_version: node.config().format_version(),
+            head: upstream.map(|upstream| upstream.takes_writes().to_name()),
+            sources: sources.nodes.iter().map(Address::to_name).collect(),
+            replicas: node.replicas().iter().map(|replica| replica.at.http.to_name()).collect(),
+        }
+    }
 }
 
 impl Status {

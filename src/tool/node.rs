@@ -165,12 +165,10 @@ pub(super) fn ask_retryable(
 
 /// Explains the status 401 to the user of a tool.
 pub(super) fn needs_key() -> String {
-    if super::api_key().is_some() {
-        return format!(
-            "requires a valid API key, and does not accept the one that was sent: check {}",
-            name::ENV_KEY
-        );
-    }
     let first = "if it has none yet, start it with --admin-key-file, and use that key";
-    format!("requires a valid API key: set it in {}; {first}", name::ENV_KEY)
+    let what = match super::api_key() {
+        Some(_) => "requires a valid API key, and does not accept the one in",
+        None => "requires a valid API key: set it in",
+    };
+    format!("{what} {}; {first}", name::ENV_KEY)
 }

@@ -5,6 +5,7 @@
 
 mod detached;
 mod fenced;
+mod promoted;
 
 use std::{
     fs, io,

@@ -71,7 +71,7 @@ fn a_read_replica_that_restarts_while_its_member_is_down_follows_another_one() {
 fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_promoted() {
     let mut set = Cluster::set(&[]);
     let followed = set.primary();
-    let replica = replica_of(&set[followed]);
+    let mut replica = replica_of(&set[followed]);
     set.iter_mut().for_each(Node::kill);
     replica.insist("POST", "/v1/promote", b"");
     let others = [1, 2].map(|turn| (followed + turn) % 3);
@@ -79,7 +79,15 @@ fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_prom
     others.iter().for_each(|node| set[*node].wait_serving());
     for node in [&replica, &set[others[0]], &set[others[1]]] {
         eventually(|| node.health().contains("another server takes writes"));
+        node.run("status").is(1, &["two servers take writes"]);
     }
+
+    // Only the primary can tell that the replica has diverged, so the replica must find it.
+    replica.put("diverged", b"1");
+    let primary = set.primary();
+    let follower = others.into_iter().find(|node| *node != primary).unwrap();
+    replica.set_flags(&["--replica-of", &set[follower].url()]).restart();
+    eventually(|| replica.health().contains("--discard-after"));
 }
 
 #[test]
@@ -172,4 +180,35 @@ fn a_replica_that_its_primary_rejects_is_not_promoted_without_force() {
     replica.run("promote").is(2, &["is running", "promote --force"]);
     primary.kill();
     replica.run("promote").is(0, &[]);
+}
+
+#[test]
+fn after_the_loss_of_a_primary_only_one_of_its_replicas_is_promoted() {
+    let mut primary = Node::start(&[]);
+    let [first, second] = [(); 2].map(|()| replica_of(&primary));
+    primary.kill();
+    first.run("promote").is(0, &[]);
+    second.run("promote").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn a_promoted_replica_at_the_address_of_its_old_primary_is_not_its_own_rival() {
+    let mut primary = Node::start(&[]);
+    let mut replica = replica_of(&primary);
+    primary.kill();
+    replica.run("promote").is(0, &[]);
+    replica.kill();
+    primary.data_dir = replica.data_dir.clone();
+    primary.serve();
+    primary.says("knows that this node is its successor");
+    primary.run("status").is(0, &[]);
+}
+
+#[test]
+fn the_third_replica_of_a_chain_forwards_writes() {
+    budget::reserve(4);
+    let mut chain = vec![Node::start(&[])];
+    (0..3).for_each(|last| chain.push(replica_of(&chain[last])));
+    assert!(chain[3].try_put("key", b"1"));
+    assert!(chain[0].get("key").is_some());
 }

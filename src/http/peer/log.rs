@@ -78,11 +78,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         extras: Extras,
     }
-    let sources = status.primary.as_ref().and_then(|_| app.node.topology().sources()).unwrap_or_default();
-    let extras = Extras {
-        format_version: app.node.config().format_version(),
-        sources: sources.nodes.iter().map(Address::to_name).collect(),
-    };
+    let extras = Extras::of(&app.node);
     Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
 }
 

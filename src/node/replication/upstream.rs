@@ -32,7 +32,7 @@ pub struct Upstream {
     pub primary: Address,
     /// The primary's Redis port, once that is known.
     pub resp: Option<Address>,
-    /// The node that the primary follows, if it is a replica itself.
+    /// The first node of the chain, if the primary is a replica itself.
     pub follows: Option<Address>,
     /// The state of the connection to the primary.
     pub link: Link,
@@ -196,16 +196,19 @@ impl Replication {
 }
 
 impl ReplicatedLog {
+    /// Why another server takes writes beside this node or its replica set, if one does.
+    pub(in crate::node) fn rival(&self) -> Option<String> {
+        self.replication
+            .rival(self.storage.monotonic())
+            .filter(|_| self.role() == Role::Primary || self.is_member())
+    }
+
     /// The health check of a replica: whether it follows its primary. Also warns a primary that is not the only one.
     pub(in crate::node) fn following(&self) -> Option<Check> {
         if self.was_removed() {
             return Some(("primary", Status::Warn, REMOVED.to_owned()));
         }
-        if let Some(why) = self
-            .replication
-            .rival(self.storage.monotonic())
-            .filter(|_| self.role() == Role::Primary || self.is_member())
-        {
+        if let Some(why) = self.rival() {
             let what = format!("another server takes writes for the same data: {why}");
             return Some(("primary", Status::Warn, what));
         }

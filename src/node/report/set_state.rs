@@ -88,6 +88,9 @@ pub(crate) struct SetState {
     /// No node of the set has answered.
     #[serde(skip)]
     pub is_silent: bool,
+    /// The first set does not answer the reporting node at the addresses in its map.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub misses_first: bool,
     /// The address of the primary, if it has answered.
     #[serde(skip)]
     pub primary: Option<Address>,

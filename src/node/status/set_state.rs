@@ -5,19 +5,22 @@ use std::sync::atomic::Ordering;
 use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
 
 use super::HealthMonitor;
-use crate::node::{
-    import_mode::ATTEMPT,
-    replication::{Link, Upstream},
-    report::{
-        Status,
-        finding::{
-            Finding,
-            Severity::{Bad, Note, Warn},
+use crate::{
+    node::{
+        import_mode::ATTEMPT,
+        replication::{Link, Upstream},
+        report::{
+            Status,
+            finding::{
+                Finding,
+                Severity::{Bad, Note, Warn},
+            },
+            operations::Operation,
+            set_state::{Guarantee, MemberState, Memory, SetState},
+            sizing::Sizing,
         },
-        operations::Operation,
-        set_state::{Guarantee, MemberState, Memory, SetState},
-        sizing::Sizing,
     },
+    placement::FIRST,
 };
 
 impl HealthMonitor {
@@ -33,6 +36,8 @@ impl HealthMonitor {
             if self.log.is_member() { self.state_of_member() } else { self.state_without_set(&stats) };
         state.is_primary = self.log.role() == Role::Primary;
         state.format_version = self.config.format_version();
+        state.misses_first =
+            self.topology.survey.answers().get(&Some(FIRST)).is_some_and(|first| first.is_silent);
         state.sizing = self.topology.sizing();
         state.operations = self.set_operations();
         state.memory = Memory {
@@ -57,6 +62,10 @@ impl HealthMonitor {
             let halted = Finding::new(Bad, "Writes are refused: the log has stopped after a disk error.")
                 .because(cause);
             state.refuse_writes(halted.next(format!("{kept} Check the disk, then restart the server.")));
+        }
+        if let Some(why) = self.log.rival() {
+            let rival = Finding::new(Bad, "Writes will be lost: two servers take writes for the same data.");
+            state.findings.push(rival.because(why).next("Stop one of the two."));
         }
         if let Some(why) = self.stuck_thread() {
             let stuck = Finding::new(Bad, "Requests hang: a thread of this server is stuck.").because(why);

@@ -10,14 +10,17 @@ use emberkeep_storage::Role;
 use serde::{Deserialize, Serialize};
 
 use super::{HealthMonitor, health::Health};
-use crate::node::report::{
-    Status,
-    finding::{
-        Finding,
-        Severity::{self, Bad, Note, Warn},
+use crate::{
+    node::report::{
+        Status,
+        finding::{
+            Finding,
+            Severity::{self, Bad, Note, Warn},
+        },
+        operations::Operation,
+        set_state::{Guarantee, SetState, nearly_fills},
     },
-    operations::Operation,
-    set_state::{Guarantee, SetState, nearly_fills},
+    placement::FIRST,
 };
 
 /// How often the verdict is checked for the log. A finding is logged when two checks in a row have it, so a failover is not.
@@ -77,6 +80,7 @@ impl HealthMonitor {
 
             let state = state.clone().unwrap_or_default();
             findings.extend(of_other_memory(*number, &state));
+            findings.extend(self.of_lost_address(*number, &state));
             (reads, writes) = (reads && state.reads, writes && state.writes);
             survives_failures = survives_failures.min(state.survives_failures);
             if state.guarantee < guarantee {
@@ -133,6 +137,19 @@ impl HealthMonitor {
             false => "Keys with a prefix of --never-evict are kept.",
         };
         Finding::new(Severity::Ok, "The cache has reached a limit, and has evicted keys.").next(next)
+    }
+
+    /// The finding of a first set of one node that another set cannot find, as after a promotion. Only the first set announces
+    /// addresses, so this does not heal.
+    fn of_lost_address(&self, number: u16, state: &SetState) -> Option<Finding> {
+        let is_lone_first = self.topology.placement()?.own == FIRST
+            && self.log.role() == Role::Primary
+            && !self.log.is_member();
+        (is_lone_first && state.misses_first).then(|| {
+            Finding::new(Warn, format!("Replica set {number} does not reach this node, so its clients miss some keys.")).next(
+                "Check the network. If this node was promoted or moved, restart the nodes of that set with --join and the address of this node.",
+            )
+        })
     }
 
     /// The finding for a set that has no slots yet, and cannot take them.

@@ -69,8 +69,8 @@ impl Topology {
             (TakeOverAnswer::Primary(HandOver::Done), _) => return Ok(true),
             (TakeOverAnswer::Member(member), _) => format!(
                 "{member} is in a replica set, which elects its primary by itself, so this replica cannot take over while a member \
-                 answers. If most members are lost for good, run `cluster recover` on one that is left. For an independent copy \
-                 restore a backup"
+                 answers. If the whole set has just failed, retry in some seconds. If most members are lost for good, run \
+                 `cluster recover` on one that is left. For an independent copy restore a backup"
             ),
             (_, Some(first)) => format!(
                 "this node follows a replica, which cannot hand over: promote that one, or let this node follow {first} first, \

@@ -12,12 +12,15 @@ use serde::{Deserialize, Serialize};
 use super::{Decision, REPLICAS_MAX, Topology, load, save};
 use crate::node::{configuration::upgrade::FORMAT_OPERATIONS, error::Result};
 
-/// The sources of a read replica. That of a lone primary has none.
+/// The nodes that a read replica asks before a promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sources {
+    /// Empty behind a lone primary.
     pub nodes: Vec<Address>,
     /// They form the replica set of the followed node, so the replica may follow any of them.
     pub are_members: bool,
+    /// The read replicas of the followed node, including this one. Another one may be promoted first.
+    pub siblings: Vec<Address>,
 }
 
 /// The part of the file that format version 4 adds.
@@ -55,6 +58,7 @@ impl Topology {
         }
         // The length of the file is limited.
         sources.nodes.truncate(REPLICAS_MAX);
+        sources.siblings.truncate(REPLICAS_MAX);
         let stored = StoredSources { sources: Some(sources) };
         let _turn = self.deciding.lock();
         let (vfs, dir) = (&*self.storage.vfs, self.storage.data_dir());
