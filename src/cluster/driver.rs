@@ -277,7 +277,7 @@ impl Cluster {
         let mut moved = placement.clone();
         moved.map.sets.entry(FIRST).and_modify(|set| set.nodes = only(&first));
         self.adopt(&moved, reply).await?;
-        // The same request would bring a set that has left back into the cluster.
+        // `Join` tells the first set its address. A removed set must not send it, because the first set would add that set again.
         let now = self.placement()?;
         if now.map.sets.contains_key(&now.own)
             && is_new(&first, &now.map)

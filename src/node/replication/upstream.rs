@@ -78,11 +78,11 @@ pub enum HandOver {
 /// The answer to [`Order::TakeOver`].
 #[derive(Clone, Debug)]
 pub(crate) enum TakeOverAnswer {
-    /// What the followed node did.
+    /// The followed node's answer to the request for a handover.
     Primary(HandOver),
     /// This member of the followed replica set answers.
     Member(Address),
-    /// This node, which is not the followed one, takes writes for the same data.
+    /// The server at this address, which the replica does not follow, takes writes for the same data.
     OtherPrimary(Address),
     /// Another node may take writes, for this reason.
     Unsure(String),

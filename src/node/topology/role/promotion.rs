@@ -44,10 +44,10 @@ impl Topology {
                 Ok(Promotion { position, is_handed_over, behind })
             }
             Err(error) => {
-                let nobody =
+                let advice =
                     if is_handed_over { ", which takes no more writes: promote one of them" } else { "" };
                 if let Some(left) = left {
-                    tracing::error!("this node was not promoted and still follows {left}{nobody}: {error}");
+                    tracing::error!("this node was not promoted and still follows {left}{advice}: {error}");
                     self.log.replication.order(Order::Follow(left));
                 }
                 Err(error)

@@ -15,9 +15,9 @@ use crate::node::{configuration::upgrade::FORMAT_OPERATIONS, error::Result};
 /// The nodes that a read replica asks before a promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sources {
-    /// Empty behind a lone primary.
+    /// The members of the followed set, or the earlier nodes of the chain. Empty behind a lone primary.
     pub nodes: Vec<Address>,
-    /// They form the replica set of the followed node, so the replica may follow any of them.
+    /// `nodes` is the replica set of the followed node, so the replica may follow any of them.
     pub are_members: bool,
     /// The read replicas of the followed node, including this one. Another one may be promoted first.
     pub siblings: Vec<Address>,
