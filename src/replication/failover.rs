@@ -32,8 +32,8 @@ use crate::node::{
     role::Decision,
 };
 
-/// Pause between two attempts to inform an old primary.
-const AGAIN: Duration = Duration::from_secs(2);
+/// Pause between two calls of a promoted node to its old primary or its siblings.
+pub(super) const AGAIN: Duration = Duration::from_secs(2);
 /// A replica that accepts no connection for this time may be gone for good. Every start of its primary waits that long.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 /// How long the start of a primary waits for a replica that is starting too, as after a power failure.

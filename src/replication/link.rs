@@ -7,7 +7,10 @@ use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{Lsn, SnapshotCopy};
-use futures_util::FutureExt;
+use futures_util::{
+    FutureExt,
+    future::{OptionFuture, join},
+};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::{
@@ -26,7 +29,7 @@ use super::{
         Peer, Records,
     },
     record::{self, Record},
-    sources,
+    rivals, sources,
     status::Status,
 };
 use crate::node::{
@@ -97,13 +100,18 @@ async fn run(node: &Node, key: Option<&PeerKey>) {
         match &order {
             Order::Follow(primary) | Order::TakeOver(primary) => {
                 let connection = Connection::new(node, primary.clone(), key.cloned(), orders.clone());
-                copying = Connection { copying, ..connection }.follow().await.filter(Copying::has_failed);
+                copying = tokio::select! {
+                    last = Connection { copying, ..connection }.follow() => last.filter(Copying::has_failed),
+                    never = sources::refresh(node, primary, key) => match never {},
+                };
             }
-            Order::Lead(Some(left)) => {
+            Order::Lead(left) => {
                 copying = None;
+                let tell =
+                    OptionFuture::from(left.as_ref().map(|left| tell_old_primary(node, left, key.cloned())));
                 tokio::select! {
-                    () = tell_old_primary(node, left, key.cloned()) => {}
-                    _ = orders.changed() => continue,
+                    (_, never) = join(tell, rivals::watch_siblings(node, key)) => match never {},
+                    changed = orders.changed() => if changed.is_ok() { continue },
                 }
             }
             Order::Idle if copying.is_some() => {
@@ -112,7 +120,7 @@ async fn run(node: &Node, key: Option<&PeerKey>) {
                 }
                 continue;
             }
-            Order::Idle | Order::Lead(None) => copying = None,
+            Order::Idle => copying = None,
         }
         // Waits for the event, not for a different order: it may have been changed and changed back meanwhile.
         if orders.changed().await.is_err() {
@@ -263,13 +271,7 @@ impl<'a> Connection<'a> {
             self.note_obstacle();
             self.report();
             if self.takes_over() && !can_hand_over {
-                let answer = match sources::objection(self.node, &self.peer, self.key.as_ref()).await {
-                    // A doubt, which an operator can overrule, must not hide a refusal.
-                    Some(TakeOverAnswer::Unsure(_)) if outcome == HandOver::Refused => {
-                        TakeOverAnswer::Primary(outcome)
-                    }
-                    objection => objection.unwrap_or(TakeOverAnswer::Primary(outcome)),
-                };
+                let answer = rivals::judge(self.node, &self.peer, self.key.as_ref(), outcome).await;
                 self.node.replication().released(answer);
             }
             if !pause.is_zero() {
@@ -350,11 +352,7 @@ impl<'a> Connection<'a> {
                 // The primary would count a named replica as having everything up to that position.
                 let names = self.follower.copy().is_none().then(|| self.node.names());
                 let records = self.peer.log(after, names).await?;
-                let refresh = sources::refresh(self.node, Peer::new(self.primary.clone(), self.key.clone()));
-                tokio::select! {
-                    ended = self.stream(records) => ended?,
-                    never = refresh => match never {},
-                }
+                self.stream(records).await?;
             }
         }
         Ok(())

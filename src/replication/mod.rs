@@ -11,6 +11,8 @@
 //! | `link` | the thread that moves the bytes for the follower |
 //! | `copying` | the progress of a copy, until the node follows the live log |
 //! | `lease` | keeps the snapshot and the log on the source meanwhile |
+//! | `sources` | how a read replica learns of the other nodes with its data |
+//! | `rivals` | whether one of them takes writes, before and after a promotion |
 //! | `failover` | how the old and the new primary find each other after a promotion by hand |
 //!
 //! The replica asks, and the primary answers. For each replica the primary keeps only one buffer and a hold on the log.
@@ -27,6 +29,7 @@ pub mod link;
 pub(crate) mod messages;
 pub mod peer;
 pub mod record;
+mod rivals;
 #[cfg(test)]
 mod simulation;
 pub mod source;

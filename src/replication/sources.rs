@@ -1,26 +1,27 @@
-//! A read replica learns its sources from the node that it follows, and asks them before a promotion.
+//! A read replica learns its sources and siblings from the other nodes. `rivals` asks them around a promotion.
 
 use std::{convert::Infallible, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::Position;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{
     failover::is_same,
-    peer::{NoReply::NotReady, Peer},
+    peer::Peer,
     status::{Extras, Status},
 };
-use crate::node::{Node, replication::TakeOverAnswer, role::sources::Sources};
+use crate::node::{Node, role::sources::Sources, upgrade::FORMAT_OPERATIONS};
 
-/// How long a promotion waits for a source.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-/// How long it waits for a rejection by the followed node, which has already failed to answer.
-const REJECTS_WITHIN: Duration = Duration::from_secs(2);
-/// How often a connected replica asks for its sources again.
+/// How long a read replica waits for a source or a sibling.
+pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// Pause between two surveys of the sources and siblings.
 const REFRESH_EVERY: Duration = Duration::from_secs(5);
+/// The maximum number of nodes in a survey.
+const NODES_MAX: usize = 256;
 
-fn has_same_data(node: &Node, status: &Status) -> bool {
+pub(super) fn has_same_data(node: &Node, status: &Status) -> bool {
     status.data_set().ok() == node.engine().data_set().ok()
 }
 
@@ -52,8 +53,7 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
             nodes.push(address);
         }
     }
-    let siblings =
-        extras.replicas.iter().filter_map(seen_from_here).filter(|at| !nodes.contains(at)).collect();
+    let siblings = node.topology().sources().unwrap_or_default().siblings;
     remember(node, Sources { nodes, are_members, siblings });
 }
 
@@ -64,16 +64,92 @@ pub(super) fn remember(node: &Node, sources: Sources) {
     }
 }
 
-/// Runs beside the stream of the log, because members and the format version change without ending that stream.
-pub(super) async fn refresh(node: &Node, followed: Peer) -> Infallible {
+/// Runs beside the stream of the log, because the other nodes and the format version change without ending that stream.
+pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
     loop {
-        sleep(REFRESH_EVERY).await;
         if !node.is_member()
-            && let Ok((status, extras)) = followed.status_with_extras().await
+            && let Some((status, extras)) = status_of(followed, key).await
         {
-            learn(node, followed.address(), &status, &extras);
+            learn(node, followed, &status, &extras);
+            if has_same_data(node, &status) {
+                let survey = Survey::take(node, followed, &extras, key).await;
+                note_third_node(node, followed, &status, &survey.found);
+                survey.remember(node);
+            }
         }
+        sleep(REFRESH_EVERY).await;
     }
+}
+
+async fn status_of(at: &Address, key: Option<&PeerKey>) -> Option<(Status, Extras)> {
+    timeout(ANSWERS_WITHIN, Peer::new(at.clone(), key.cloned()).status_with_extras()).await.ok()?.ok()
+}
+
+/// The nodes with this data, besides this node and the one that it follows.
+struct Survey {
+    found: Vec<Address>,
+    /// Every node has answered, so a sibling that was not found is gone.
+    is_complete: bool,
+}
+
+impl Survey {
+    /// Asks the sources for their read replicas, and each of those for its own. `extras` are those of the followed node.
+    async fn take(node: &Node, followed: &Address, extras: &Extras, key: Option<&PeerKey>) -> Survey {
+        let replicas_of = |at: &Address, extras: &Extras| {
+            Vec::from_iter(extras.replicas.iter().filter_map(|name| Address::named(name, at.host()).ok()))
+        };
+        let mut survey = Survey { found: Vec::new(), is_complete: true };
+        let mut asked = vec![followed.clone()];
+        let mut named = node.topology().sources().unwrap_or_default().nodes;
+        named.extend(replicas_of(followed, extras));
+        while !named.is_empty() {
+            let first_new = asked.len();
+            for at in named.drain(..) {
+                if asked.len() < NODES_MAX && !asked.contains(&at) {
+                    asked.push(at);
+                }
+            }
+            let new = &asked[first_new..];
+            for (at, answer) in new.iter().zip(join_all(new.iter().map(|at| status_of(at, key))).await) {
+                survey.is_complete &= answer.is_some();
+                if let Some((_, extras)) = answer.filter(|(status, _)| has_same_data(node, status)) {
+                    named.extend(replicas_of(at, &extras));
+                    survey.found.extend((extras.run_id != node.run_id()).then(|| at.clone()));
+                }
+            }
+        }
+        survey
+    }
+
+    fn remember(self, node: &Node) {
+        let Some(mut sources) = node.topology().sources() else { return };
+        // The replicas of a silent node may still run.
+        sources.siblings.retain(|known| !self.is_complete && !self.found.contains(known));
+        sources.siblings.splice(..0, self.found.into_iter().filter(|at| !sources.nodes.contains(at)));
+        sources.siblings.truncate(NODES_MAX);
+        remember(node, sources);
+    }
+}
+
+/// Older formats store no sources. One further node in the list of replicas shows after a restart that some were forgotten.
+fn note_third_node(node: &Node, followed: &Address, status: &Status, found: &[Address]) {
+    // A later term shows that by itself. Its nodes may also be members, which a promoted node must not follow at its startup.
+    let is_first_term = status.position.parse::<Position>().is_ok_and(|position| position.lsn.term() == 0);
+    if node.config().format_version() < FORMAT_OPERATIONS
+        && is_first_term
+        && let Some(third) = found.first()
+        && third_nodes(node, followed).is_empty()
+        && let Err(error) = node.topology().remember_replica(third)
+    {
+        tracing::warn!("after a restart, this replica may not know that other nodes have its data: {error}");
+    }
+}
+
+/// The stored list of replicas, without the followed node. A promotion fails later if that file cannot be read.
+pub(super) fn third_nodes(node: &Node, followed: &Address) -> Vec<Address> {
+    let mut listed = node.topology().remembered_replicas().unwrap_or_default();
+    listed.retain(|at| !is_same(at, followed));
+    listed
 }
 
 /// The member to follow instead of one that is down.
@@ -85,46 +161,4 @@ pub(super) fn next_member(node: &Node, lost: &Address) -> Option<Address> {
         return None;
     }
     members.into_iter().cycle().nth(at.map_or(0, |at| at + 1)).filter(|next| next != lost)
-}
-
-/// Why a promotion without a handover could leave two primaries, if there is a reason.
-pub(super) async fn objection(node: &Node, followed: &Peer, key: Option<&PeerKey>) -> Option<TakeOverAnswer> {
-    let sources = node.topology().sources();
-    // Every election raises the term, so no replica set has written data of term 0.
-    if sources.is_none() && node.stats().appended.term() > 0 {
-        let why = "this replica has not reached its primary since its startup, and does not know whether that one is in a replica set";
-        return Some(TakeOverAnswer::Unsure(why.to_owned()));
-    }
-    let Sources { nodes, siblings, .. } = sources.unwrap_or_default();
-    let ask_all = async |nodes: Vec<Address>| {
-        let asked =
-            nodes.into_iter().map(|at| timeout(ANSWERS_WITHIN, ask(node, Peer::new(at, key.cloned()))));
-        join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?)
-    };
-    // A primary that rejects this node would also reject the news of its promotion.
-    let rejection = timeout(REJECTS_WITHIN, followed.refusal());
-    let (of_sources, of_siblings, rejection) = tokio::join!(ask_all(nodes), ask_all(siblings), rejection);
-    let is_unsure = |answer: &TakeOverAnswer| matches!(answer, TakeOverAnswer::Unsure(_));
-    // A sibling is expected to run, so it counts only if it takes writes.
-    let answers = of_sources.chain(of_siblings.filter(|answer| !is_unsure(answer)));
-    // An operator can overrule only `Unsure`, so it comes last.
-    answers.chain(rejection.ok().flatten().map(unsure)).min_by_key(is_unsure)
-}
-
-fn unsure(why: String) -> TakeOverAnswer {
-    TakeOverAnswer::Unsure(format!("a node that may have this data is running ({why})"))
-}
-
-async fn ask(node: &Node, source: Peer) -> Option<TakeOverAnswer> {
-    let address = source.address().clone();
-    let why = match source.status().await {
-        Ok(status) if !has_same_data(node, &status) => return None,
-        Ok(status) if !status.members.is_empty() => return Some(TakeOverAnswer::Member(address)),
-        Ok(status) if status.is_primary() => return Some(TakeOverAnswer::OtherPrimary(address)),
-        // After an interrupted handover the source is this node, which names no primary while it takes over.
-        Ok(status) => format!("{address} follows {}", status.primary?),
-        Err(NotReady(why)) => why,
-        Err(_) => source.refusal().await?,
-    };
-    Some(unsure(why))
 }

@@ -46,19 +46,24 @@ pub(crate) struct Extras {
     pub head: Option<String>,
     /// The sources of a read replica.
     pub sources: Vec<String>,
-    /// The nodes that read the log of this one.
+    /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
+    /// The id of the process, by which a node recognises its own answer.
+    pub run_id: String,
 }
 
 impl Extras {
     pub fn of(node: &Node) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
+        let (mut replicas, members) = (node.replicas(), node.replica_set().replicas);
+        replicas.retain(|replica| members.iter().all(|member| member.at != replica.at));
         Extras {
             format_version: node.config().format_version(),
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
             sources: sources.nodes.iter().map(Address::to_name).collect(),
-            replicas: node.replicas().iter().map(|replica| replica.at.http.to_name()).collect(),
+            replicas: replicas.iter().map(|replica| replica.at.http.to_name()).collect(),
+            run_id: node.run_id().to_owned(),
         }
     }
 }

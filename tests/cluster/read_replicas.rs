@@ -1,6 +1,6 @@
 //! Read replicas of a set or in a chain: none is promoted beside a node that takes writes.
 
-use std::fs;
+use std::{fs, thread};
 
 use super::members::start_spare;
 use crate::support::{Cluster, Node, Security, Site, budget, wait::eventually};
@@ -25,6 +25,10 @@ fn restart_without(replica: &mut Node, followed: &mut Node) {
 
 fn role_file(node: &Node) -> String {
     fs::read_to_string(node.data_dir.join("ROLE")).unwrap()
+}
+
+fn has_stored(replica: &Node, other: &Node) -> bool {
+    role_file(replica).contains(&format!(":{}\"", other.http.port()))
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn a_connected_replica_stores_its_members_after_an_upgrade_and_after_a_replaceme
     let mut set = Cluster::set(FORMAT_3);
     let primary = set.primary();
     let replica = replica_of(&set[primary]);
-    let is_stored = |node: &Node| role_file(&replica).contains(&format!(":{}\"", node.http.port()));
+    let is_stored = |node: &Node| has_stored(&replica, node);
     set[primary].run("cluster upgrade --to 4").is(0, &[]);
     eventually(|| set.iter().all(is_stored));
     let (old, new) = ((primary + 1) % 3, start_spare(&mut set));
@@ -189,6 +193,109 @@ fn after_the_loss_of_a_primary_only_one_of_its_replicas_is_promoted() {
     primary.kill();
     first.run("promote").is(0, &[]);
     second.run("promote").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn after_the_loss_of_a_set_only_one_of_the_replicas_of_its_members_is_promoted() {
+    budget::reserve(5);
+    let mut set = Cluster::plan(&Site::with(Security::TlsAndKeys), &[3], &[]).start();
+    let [first, second] = [0, 1].map(|member| replica_of(&set[member]));
+    eventually(|| has_stored(&first, &second));
+    set.iter_mut().for_each(Node::kill);
+    second.insist("POST", "/v1/promote", b"");
+    first.run("promote --force").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn the_end_of_one_chain_is_not_promoted_beside_that_of_another() {
+    budget::reserve(5);
+    let mut primary = Node::start(&[]);
+    let mut middles = [(); 2].map(|()| replica_of(&primary));
+    let [first, second] = middles.each_ref().map(replica_of);
+    eventually(|| has_stored(&first, &second));
+    primary.kill();
+    middles.iter_mut().for_each(Node::kill);
+    second.run("promote").is(0, &[]);
+    first.run("promote").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn the_middle_of_a_chain_is_not_promoted_beside_its_end() {
+    let mut primary = Node::start(&[]);
+    let mut middle = replica_of(&primary);
+    let end = replica_of(&middle);
+    middle.kill();
+    primary.kill();
+    end.run("promote").is(0, &[]);
+    middle.serve();
+    middle.run("promote").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn with_format_3_the_restarted_end_of_a_broken_chain_is_promoted_only_by_force() {
+    let mut primary = Node::start(FORMAT_3);
+    let mut middle = replica_of(&primary);
+    let mut end = replica_of(&middle);
+    eventually(|| has_stored(&end, &primary));
+    restart_without(&mut end, &mut middle);
+    end.run("promote").is(2, &["promote --force"]);
+    assert!(!role_file(&end).contains("sources"), "a released format does not change");
+    primary.kill();
+    end.run("promote --force").is(0, &[]);
+}
+
+#[test]
+fn with_format_3_a_restarted_replica_with_a_sibling_needs_force() {
+    let mut primary = Node::start(FORMAT_3);
+    let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&second, &first));
+    restart_without(&mut second, &mut primary);
+    first.run("promote").is(0, &[]);
+    second.run("promote").is(2, &["takes writes for this data"]);
+    first.kill();
+    second.run("promote").is(2, &["promote --force"]);
+}
+
+#[test]
+fn a_replica_is_not_promoted_while_the_promotion_of_its_sibling_runs() {
+    let primary = Node::start(&[]);
+    let replicas = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&replicas[0], &replicas[1]));
+    // Both promotions then wait for seconds, so they overlap.
+    primary.signal("STOP");
+    let statuses = thread::scope(|scope| {
+        let promotions = [replicas[0].at, replicas[1].at]
+            .map(|at| scope.spawn(move || at.request("POST", "/v1/promote", b"").status));
+        promotions.map(|promotion| promotion.join().unwrap())
+    });
+    assert!(statuses.contains(&400), "{statuses:?}");
+}
+
+#[test]
+fn health_warns_on_both_sides_when_a_replica_was_promoted_while_its_promoted_sibling_was_down() {
+    let mut primary = Node::start(&[]);
+    let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&first, &second));
+    assert!(!has_stored(&first, &first), "a replica is not its own sibling");
+    primary.kill();
+    first.run("promote").is(0, &[]);
+    first.kill();
+    second.run("promote").is(0, &[]);
+    first.serve();
+    for node in [&first, &second] {
+        eventually(|| node.health().contains("another server takes writes"));
+    }
+    // The warning outlasts the search for the old primary, and a restart.
+    primary.serve();
+    first.says("knows that this node is its successor");
+    first.restart();
+    eventually(|| first.health().contains("another server takes writes"));
+
+    // Without its role, the sibling is an independent copy.
+    second.kill();
+    fs::remove_file(second.data_dir.join("ROLE")).unwrap();
+    second.set_flags(&[]).serve();
+    eventually(|| !first.health().contains("another server takes writes"));
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub(crate) struct Topology {
     pub survey: Survey,
     /// The last report of this set's primary, and when it was made or received.
     sizing: Mutex<Option<(Duration, Sizing)>>,
-    /// The sources of this read replica, once the node that it follows has named them.
+    /// The sources of this read replica, as stored or as last named.
     sources: Mutex<Option<Sources>>,
     /// Held during a promotion.
     promotion: tokio::sync::Mutex<()>,
@@ -56,7 +56,7 @@ impl Topology {
             greeting: Default::default(),
             survey: Default::default(),
             sizing: Default::default(),
-            sources: Default::default(),
+            sources: Mutex::new(role::sources::stored(&*config.storage.vfs, config.storage.data_dir())),
             promotion: Default::default(),
             deciding: Default::default(),
         })

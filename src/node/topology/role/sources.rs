@@ -19,7 +19,7 @@ pub(crate) struct Sources {
     pub nodes: Vec<Address>,
     /// `nodes` is the replica set of the followed node, so the replica may follow any of them.
     pub are_members: bool,
-    /// The read replicas of the followed node, including this one. Another one may be promoted first.
+    /// The other read replicas of this data, whichever node they follow. One of them may be promoted first.
     pub siblings: Vec<Address>,
 }
 
@@ -30,6 +30,11 @@ pub(super) struct StoredSources {
     sources: Option<Sources>,
 }
 
+/// The sources in the file `ROLE`, for the startup.
+pub(in crate::node::topology) fn stored(vfs: &dyn Vfs, data_dir: &Path) -> Option<Sources> {
+    StoredSources::load(vfs, data_dir).sources
+}
+
 impl StoredSources {
     /// The sources of an unreadable file are unknown. [`Decision::load`] reports the error.
     pub(super) fn load(vfs: &dyn Vfs, data_dir: &Path) -> StoredSources {
@@ -38,13 +43,20 @@ impl StoredSources {
 }
 
 impl Topology {
-    /// The sources of this read replica, if they are known. May read a file.
+    /// The sources of this read replica, if they are known.
     pub(crate) fn sources(&self) -> Option<Sources> {
-        let named = self.sources.lock().clone();
-        named.or_else(|| StoredSources::load(&*self.storage.vfs, self.storage.data_dir()).sources)
+        self.sources.lock().clone()
     }
 
-    /// Records the sources that the followed node has just named.
+    /// The nodes that are asked after a restart, as in [`Decision::replicas`]. Reads a file.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn remembered_replicas(&self) -> Result<Vec<Address>> {
+        Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.replicas)
+    }
+
+    /// Records the sources and siblings that other nodes have just named.
     ///
     /// # Errors
     /// `Io`: they are known only until a restart.

@@ -1,0 +1,114 @@
+//! Looks for another node that takes writes for the same data: before the promotion of a read replica, and after it.
+
+use std::{convert::Infallible, future::pending, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    failover::AGAIN,
+    peer::{NoReply::NotReady, Peer},
+    sources::{ANSWERS_WITHIN, has_same_data, third_nodes},
+    status::Status,
+};
+use crate::node::{
+    Node,
+    replication::{HandOver, TakeOverAnswer},
+    role::sources::Sources,
+};
+
+/// How long a promotion waits for a rejection by the followed node, which has already failed to answer.
+const REJECTS_WITHIN: Duration = Duration::from_secs(2);
+
+/// The answer to a promotion without a handover: the strongest reason to expect two primaries, or else `outcome`.
+pub(super) async fn judge(
+    node: &Node,
+    followed: &Peer,
+    key: Option<&PeerKey>,
+    outcome: HandOver,
+) -> TakeOverAnswer {
+    let (sources, listed) = (node.topology().sources(), third_nodes(node, followed.address()));
+    // Every election raises the term, so no replica set has written data of term 0.
+    let was_pair = node.stats().appended.term() == 0 && listed.is_empty();
+    let may_have_forgotten = (sources.is_none() && !was_pair).then(|| {
+        let why = "this replica has not reached its primary since its startup, and does not know which other nodes have its data";
+        TakeOverAnswer::Unsure(why.to_owned())
+    });
+    let Sources { nodes, mut siblings, .. } = sources.unwrap_or_default();
+    siblings.extend(listed);
+    let (of_sources, of_siblings, rejection) = tokio::join!(
+        ask_all(node, &nodes, Kind::Source, key),
+        ask_all(node, &siblings, Kind::Sibling, key),
+        // A primary that rejects this node would also reject the news of its promotion.
+        timeout(REJECTS_WITHIN, followed.refusal()),
+    );
+    let doubts = may_have_forgotten.into_iter().chain(rejection.ok().flatten().map(unsure));
+    // An operator can overrule a doubt, so it must not hide a refusal.
+    let rank = |answer: &TakeOverAnswer| match answer {
+        TakeOverAnswer::Member(_) | TakeOverAnswer::OtherPrimary(_) => 0,
+        TakeOverAnswer::Primary(HandOver::Refused) => 1,
+        TakeOverAnswer::Unsure(_) => 2,
+        TakeOverAnswer::Primary(_) => 3,
+    };
+    let answers = of_sources.into_iter().chain(of_siblings).chain(doubts);
+    answers.chain([TakeOverAnswer::Primary(outcome)]).min_by_key(rank).expect("the outcome is an answer")
+}
+
+/// Makes `/health` of a promoted node warn while one of its former siblings was promoted too.
+pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infallible {
+    let siblings = node.topology().sources().unwrap_or_default().siblings;
+    if siblings.is_empty() {
+        return pending().await;
+    }
+    loop {
+        for answer in ask_all(node, &siblings, Kind::Sibling, key).await {
+            if let TakeOverAnswer::OtherPrimary(rival) = answer {
+                node.topology().note_rival(&format!("the read replica {rival} was promoted too"));
+            }
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// What the asked node is to this one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Source,
+    Sibling,
+}
+
+fn unsure(why: String) -> TakeOverAnswer {
+    TakeOverAnswer::Unsure(format!("a node that may have this data is running ({why})"))
+}
+
+async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerKey>) -> Vec<TakeOverAnswer> {
+    let asked =
+        others.iter().map(|at| timeout(ANSWERS_WITHIN, ask(node, Peer::new(at.clone(), key.cloned()), kind)));
+    join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?).collect()
+}
+
+/// The objection of another node to a promotion of this one, if it has one.
+async fn ask(node: &Node, other: Peer, kind: Kind) -> Option<TakeOverAnswer> {
+    let address = other.address().clone();
+    let why = match other.status_with_extras().await {
+        // After an interrupted handover this node is its own source.
+        Ok((status, extras)) if extras.run_id == node.run_id() || !has_same_data(node, &status) => {
+            return None;
+        }
+        Ok((status, _)) if !status.members.is_empty() => return Some(TakeOverAnswer::Member(address)),
+        Ok((status, _)) if status.is_primary() => {
+            // A sibling that became a primary without a promotion is an independent copy, such as a restored backup.
+            return (kind == Kind::Source || status.was_promoted)
+                .then_some(TakeOverAnswer::OtherPrimary(address));
+        }
+        // A replica stops naming its primary before it asks the others. So of two promotions at once, at least one sees the other.
+        Ok((Status { primary: None, .. }, _)) => format!("{address} is being promoted too"),
+        // A sibling is expected to run.
+        _ if kind == Kind::Sibling => return None,
+        Ok((Status { primary: Some(primary), .. }, _)) => format!("{address} follows {primary}"),
+        Err(NotReady(why)) => why,
+        Err(_) => other.refusal().await?,
+    };
+    Some(unsure(why))
+}
