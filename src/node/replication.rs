@@ -62,6 +62,8 @@ pub struct Replication {
     owed: AtomicU64,
     /// The node that this replica has met last is in a replica set.
     follows_a_set: AtomicBool,
+    /// The chain of this replica leads back to it, so no node of the chain takes writes.
+    follows_itself: AtomicBool,
     /// The last primary of this node's replica set, and when it was last seen as that.
     last_primary: Mutex<Option<(u64, Duration)>>,
     /// A new member of a replica set has not copied everything yet.
@@ -96,6 +98,7 @@ impl Default for Replication {
             is_live: AtomicBool::new(false),
             owed: AtomicU64::new(0),
             follows_a_set: AtomicBool::new(false),
+            follows_itself: AtomicBool::new(false),
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
             rival: Mutex::default(),

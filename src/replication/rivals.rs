@@ -18,8 +18,8 @@ use crate::node::{
     role::sources::Sources,
 };
 
-/// How long a promotion waits for a rejection by the followed node, which has already failed to answer.
-const REJECTS_WITHIN: Duration = Duration::from_secs(2);
+/// How long a promotion waits for the followed node, which has already failed to hand over.
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The answer to a promotion without a handover: the strongest reason to expect two primaries, or else `outcome`.
 pub(super) async fn judge(
@@ -37,11 +37,13 @@ pub(super) async fn judge(
     });
     let Sources { nodes, mut siblings, .. } = sources.unwrap_or_default();
     siblings.extend(listed);
-    let (of_sources, of_siblings, rejection) = tokio::join!(
+    let (of_sources, of_siblings, of_followed, rejection) = tokio::join!(
         ask_all(node, &nodes, Kind::Source, key),
         ask_all(node, &siblings, Kind::Sibling, key),
+        // A followed replica does not hand over, and may be promoted itself.
+        timeout(FOLLOWED_WITHIN, ask(node, followed, Kind::Sibling)),
         // A primary that rejects this node would also reject the news of its promotion.
-        timeout(REJECTS_WITHIN, followed.refusal()),
+        timeout(FOLLOWED_WITHIN, followed.refusal()),
     );
     let doubts = may_have_forgotten.into_iter().chain(rejection.ok().flatten().map(unsure));
     // An operator can overrule a doubt, so it must not hide a refusal.
@@ -51,7 +53,8 @@ pub(super) async fn judge(
         TakeOverAnswer::Unsure(_) => 2,
         TakeOverAnswer::Primary(_) => 3,
     };
-    let answers = of_sources.into_iter().chain(of_siblings).chain(doubts);
+    let of_followed = of_followed.ok().flatten().filter(|_| outcome == HandOver::NoAnswer);
+    let answers = of_sources.into_iter().chain(of_siblings).chain(of_followed).chain(doubts);
     answers.chain([TakeOverAnswer::Primary(outcome)]).min_by_key(rank).expect("the outcome is an answer")
 }
 
@@ -83,13 +86,13 @@ fn unsure(why: String) -> TakeOverAnswer {
 }
 
 async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerKey>) -> Vec<TakeOverAnswer> {
-    let asked =
-        others.iter().map(|at| timeout(ANSWERS_WITHIN, ask(node, Peer::new(at.clone(), key.cloned()), kind)));
+    let peers = Vec::from_iter(others.iter().map(|at| Peer::new(at.clone(), key.cloned())));
+    let asked = peers.iter().map(|peer| timeout(ANSWERS_WITHIN, ask(node, peer, kind)));
     join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?).collect()
 }
 
 /// The objection of another node to a promotion of this one, if it has one.
-async fn ask(node: &Node, other: Peer, kind: Kind) -> Option<TakeOverAnswer> {
+async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
     let address = other.address().clone();
     let why = match other.status_with_extras().await {
         // After an interrupted handover this node is its own source.

@@ -20,6 +20,7 @@ use tokio::{
 
 pub(crate) use self::for_backup::ForBackup;
 use super::{
+    failover::is_same,
     record::{self, Record},
     status::Status,
 };
@@ -300,7 +301,11 @@ impl Source {
                     let Some(successor) = replica else {
                         return "it asked to take over, but has not sent its address".to_owned();
                     };
-                    match self.node.hand_over(successor.clone()) {
+                    // If the two follow each other, this node may know its successor by a host name.
+                    let followed = self.node.upstream().map(|upstream| upstream.primary);
+                    let successor =
+                        followed.filter(|at| is_same(at, successor)).unwrap_or_else(|| successor.clone());
+                    match self.node.hand_over(successor) {
                         Ok(position) => end.send_replace(Some(position.lsn)),
                         Err(error) => return format!("this node cannot hand over: {error}"),
                     };

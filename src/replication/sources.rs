@@ -66,6 +66,7 @@ pub(super) fn remember(node: &Node, sources: Sources) {
 
 /// Runs beside the stream of the log, because the other nodes and the format version change without ending that stream.
 pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
+    node.replication().set_follows_itself(false);
     loop {
         if !node.is_member()
             && let Some((status, extras)) = status_of(followed, key).await
@@ -73,7 +74,10 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
             learn(node, followed, &status, &extras);
             if has_same_data(node, &status) {
                 let survey = Survey::take(node, followed, &extras, key).await;
-                note_third_node(node, followed, &status, &survey.found);
+                node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
+                if extras.format_version < FORMAT_OPERATIONS {
+                    note_third_node(node, followed, &status, &survey.found);
+                }
                 survey.remember(node);
             }
         }
@@ -90,6 +94,8 @@ struct Survey {
     found: Vec<Address>,
     /// Every node has answered, so a sibling that was not found is gone.
     is_complete: bool,
+    /// This node has answered at the address of a source.
+    is_own_source: bool,
 }
 
 impl Survey {
@@ -98,10 +104,10 @@ impl Survey {
         let replicas_of = |at: &Address, extras: &Extras| {
             Vec::from_iter(extras.replicas.iter().filter_map(|name| Address::named(name, at.host()).ok()))
         };
-        let mut survey = Survey { found: Vec::new(), is_complete: true };
+        let mut survey = Survey { found: Vec::new(), is_complete: true, is_own_source: false };
         let mut asked = vec![followed.clone()];
-        let mut named = node.topology().sources().unwrap_or_default().nodes;
-        named.extend(replicas_of(followed, extras));
+        let sources = node.topology().sources().unwrap_or_default().nodes;
+        let mut named = [sources.clone(), replicas_of(followed, extras)].concat();
         while !named.is_empty() {
             let first_new = asked.len();
             for at in named.drain(..) {
@@ -114,7 +120,11 @@ impl Survey {
                 survey.is_complete &= answer.is_some();
                 if let Some((_, extras)) = answer.filter(|(status, _)| has_same_data(node, status)) {
                     named.extend(replicas_of(at, &extras));
-                    survey.found.extend((extras.run_id != node.run_id()).then(|| at.clone()));
+                    if extras.run_id == node.run_id() {
+                        survey.is_own_source |= sources.contains(at);
+                    } else {
+                        survey.found.push(at.clone());
+                    }
                 }
             }
         }
@@ -135,8 +145,7 @@ impl Survey {
 fn note_third_node(node: &Node, followed: &Address, status: &Status, found: &[Address]) {
     // A later term shows that by itself. Its nodes may also be members, which a promoted node must not follow at its startup.
     let is_first_term = status.position.parse::<Position>().is_ok_and(|position| position.lsn.term() == 0);
-    if node.config().format_version() < FORMAT_OPERATIONS
-        && is_first_term
+    if is_first_term
         && let Some(third) = found.first()
         && third_nodes(node, followed).is_empty()
         && let Err(error) = node.topology().remember_replica(third)

@@ -27,6 +27,15 @@ fn role_file(node: &Node) -> String {
     fs::read_to_string(node.data_dir.join("ROLE")).unwrap()
 }
 
+/// Returns the HTTP statuses of both promotions.
+fn promote_at_once(first: &Node, second: &Node) -> [u16; 2] {
+    thread::scope(|scope| {
+        let promotions = [first.at, second.at]
+            .map(|at| scope.spawn(move || at.request("POST", "/v1/promote", b"").status));
+        promotions.map(|promotion| promotion.join().unwrap())
+    })
+}
+
 fn has_stored(replica: &Node, other: &Node) -> bool {
     role_file(replica).contains(&format!(":{}\"", other.http.port()))
 }
@@ -92,6 +101,7 @@ fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_prom
     let follower = others.into_iter().find(|node| *node != primary).unwrap();
     replica.set_flags(&["--replica-of", &set[follower].url()]).restart();
     eventually(|| replica.health().contains("--discard-after"));
+    assert!(!replica.health().contains("promote THIS-NODE"), "its primary answers");
 }
 
 #[test]
@@ -263,11 +273,7 @@ fn a_replica_is_not_promoted_while_the_promotion_of_its_sibling_runs() {
     eventually(|| has_stored(&replicas[0], &replicas[1]));
     // Both promotions then wait for seconds, so they overlap.
     primary.signal("STOP");
-    let statuses = thread::scope(|scope| {
-        let promotions = [replicas[0].at, replicas[1].at]
-            .map(|at| scope.spawn(move || at.request("POST", "/v1/promote", b"").status));
-        promotions.map(|promotion| promotion.join().unwrap())
-    });
+    let statuses = promote_at_once(&replicas[0], &replicas[1]);
     assert!(statuses.contains(&400), "{statuses:?}");
 }
 
@@ -296,6 +302,49 @@ fn health_warns_on_both_sides_when_a_replica_was_promoted_while_its_promoted_sib
     fs::remove_file(second.data_dir.join("ROLE")).unwrap();
     second.set_flags(&[]).serve();
     eventually(|| !first.health().contains("another server takes writes"));
+}
+
+#[test]
+fn a_replica_that_an_outdated_flag_returns_to_a_dead_primary_is_not_promoted_beside_the_new_one() {
+    let mut old = Node::start(&[]);
+    let [mut replica, new] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&replica, &new));
+    old.kill();
+    new.run("promote").is(0, &[]);
+    replica.set_flags(&["--replica-of", &new.url()]).restart();
+    // The survey of the new primary ends the list of the old siblings.
+    eventually(|| role_file(&replica).contains("\"siblings\":[]"));
+    replica.set_flags(&["--replica-of", &old.url()]).restart();
+    replica.run("promote --force").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn the_verdict_names_two_nodes_that_follow_each_other_until_one_is_promoted() {
+    let mut old = Node::start(&[]);
+    let new = replica_of(&old);
+    old.set_flags(&["--replica-of", &new.url()]).restart();
+    for node in [&old, &new] {
+        eventually(|| node.health().contains("none is the primary"));
+    }
+    new.run("promote").is(0, &["nothing is lost"]);
+    eventually(|| !old.health().contains("none is the primary"));
+    old.insist("PUT", "/v1/keys/after", b"1");
+}
+
+#[test]
+fn two_nodes_that_follow_each_other_do_not_both_take_writes_after_promotions_at_once() {
+    let mut old = Node::start(&[]);
+    let mut new = replica_of(&old);
+    // As after a handover, each knows the other by its IP address.
+    let [to_old, to_new] = [&old, &new].map(|node| format!("http://{}", node.http));
+    new.set_flags(&["--replica-of", &to_old]).restart();
+    old.set_flags(&["--replica-of", &to_new]).restart();
+    for node in [&old, &new] {
+        eventually(|| node.health().contains("follows http"));
+    }
+    promote_at_once(&old, &new);
+    let roles = [&old, &new].map(|node| node.info("role"));
+    assert_ne!(roles, ["master", "master"]);
 }
 
 #[test]

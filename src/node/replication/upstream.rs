@@ -163,6 +163,16 @@ impl Replication {
         self.follows_a_set.load(Ordering::SeqCst)
     }
 
+    /// Records whether the chain of this replica leads back to it.
+    pub(crate) fn set_follows_itself(&self, is_ring: bool) {
+        self.follows_itself.store(is_ring, Ordering::SeqCst);
+    }
+
+    /// Whether the chain of this replica leads back to it.
+    pub(crate) fn follows_itself(&self) -> bool {
+        self.follows_itself.load(Ordering::SeqCst)
+    }
+
     /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. The primary
     /// sends its frames without being asked.
     pub fn elected(&self, primary: Option<Advertised>) {

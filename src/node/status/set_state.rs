@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use emberkeep_client::Address;
 use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
 
 use super::HealthMonitor;
@@ -191,25 +192,34 @@ impl HealthMonitor {
         match self.log.upstream().map(|upstream| (upstream.link, upstream.primary)) {
             None => state
                 .refuse_writes(Finding::new(Warn, "Writes are refused: this server is a read-only copy.")),
+            Some((Link::Following, _)) if self.log.replication.follows_itself() => {
+                // Each node only repeats the findings of the other, so they are outdated.
+                state = SetState { reads: true, ..SetState::default() };
+                let ring = Finding::new(
+                    Bad,
+                    "Writes are refused: the replicas follow each other, and none is the primary.",
+                );
+                let next = "An interrupted handover leaves this state. Promote one of them:";
+                state.refuse_writes(ring.next(next).run("promote THIS-NODE"));
+            }
             Some((Link::Following, _)) => {}
             Some((Link::Copying(done, total), _)) => {
                 let copying =
                     Finding::new(Note, "Not ready: this replica is copying the data of its primary.");
                 state.findings.push(copying.next(format!("It has {done} of {total} bytes.")));
             }
-            Some((Link::Connecting(why) | Link::Refused(why) | Link::OtherData(why), primary)) => {
-                let old = Finding::new(
-                    Warn,
-                    format!("Old data: this replica no longer receives writes from {primary}."),
-                )
-                .because(why);
+            Some((Link::Refused(why) | Link::OtherData(why), primary)) => {
+                let next = "That server answers, so remove the reason. Only if it has lost its data, stop it and promote this replica.";
+                state.refuse_writes(of_old_data(&primary, why).next(next));
+            }
+            Some((Link::Connecting(why), primary)) => {
                 let next = match self.topology.sources().is_some_and(|sources| !sources.nodes.is_empty()) {
                     true => {
                         "Other nodes may still take writes. Only if all of them are lost for good, promote this replica:"
                     }
                     false => "If the primary is lost for good, promote this replica:",
                 };
-                state.refuse_writes(old.next(next).run("promote THIS-NODE"));
+                state.refuse_writes(of_old_data(&primary, why).next(next).run("promote THIS-NODE"));
             }
         }
         state
@@ -232,6 +242,11 @@ impl HealthMonitor {
         );
         all
     }
+}
+
+fn of_old_data(primary: &Address, why: String) -> Finding {
+    Finding::new(Warn, format!("Old data: this replica no longer receives writes from {primary}."))
+        .because(why)
 }
 
 fn of_damage(stats: &ScrubStats) -> Option<Finding> {

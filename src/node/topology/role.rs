@@ -201,6 +201,7 @@ impl Topology {
             let what = "this node is a primary: to make it a replica, restart it with --replica-of";
             return Err(Error::invalid(format!("{what} {primary}")));
         }
+        self.keep_followed_as_source(&primary)?;
         self.decide(Decision { follows: Some(primary.clone()), ..Decision::default() })?;
         self.log.replication.order(Order::Follow(primary));
         Ok(())
@@ -311,6 +312,9 @@ impl Topology {
             if followed.as_ref() != Some(&successor) {
                 return Err(Error::invalid("this node is a replica of another node, so it cannot hand over"));
             }
+            // Otherwise each of the two would hand over to the other, and both would be promoted.
+            let _turn =
+                self.promotion.try_lock().map_err(|_| Error::invalid("this node is being promoted too"))?;
             // Neither of the two takes writes, so this position is final.
             return self.storage.engine.position().wait().map_err(Error::from_engine);
         }

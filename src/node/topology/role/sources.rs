@@ -56,6 +56,17 @@ impl Topology {
         Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.replicas)
     }
 
+    /// Keeps the followed node among the sources until `next` has named its own. `next` may be dead, as that of an outdated flag.
+    pub(super) fn keep_followed_as_source(&self, next: &Address) -> Result<()> {
+        let Some(mut sources) = self.sources().filter(|sources| !sources.are_members) else { return Ok(()) };
+        let followed = Decision::load(&*self.storage.vfs, self.storage.data_dir())?.follows;
+        let Some(followed) = followed.filter(|at| at != next && !sources.nodes.contains(at)) else {
+            return Ok(());
+        };
+        sources.nodes.insert(0, followed);
+        self.remember_sources(sources)
+    }
+
     /// Records the sources and siblings that other nodes have just named.
     ///
     /// # Errors

@@ -21,6 +21,9 @@ use crate::{
     },
 };
 
+/// `REPLICAOF` asks the other server without TLS and without a password.
+const WITH_TLS_OR_KEYS: &str = "to follow an emberkeep server that needs TLS or a key, restart this node with --replica-of and the URL of that server";
+
 /// A running command. Its reply is complete when this future is ready.
 pub type Waiting<'a> = Pin<Box<dyn Future<Output = Done> + 'a>>;
 
@@ -57,7 +60,7 @@ pub fn replica_of<'a>(
         );
         let run_id = emberkeep_client::info(&server, "server", "run_id")
             .await
-            .map_err(|e| failed(format!("{e}; {advice}")))?;
+            .map_err(|e| failed(format!("{e}; {WITH_TLS_OR_KEYS}; {advice}")))?;
         if run_id.is_some_and(|run_id| run_id == shared.run_id()) {
             return Err(Fail::text(
                 "ERR this is the address of the server itself: use that of another server",
