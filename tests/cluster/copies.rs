@@ -120,6 +120,10 @@ fn cut_off_replica(primary: &Node, key: &str) -> Node {
     let mut replica = primary.site.start("replica", &["--replica-of", &url(primary)]);
     eventually(|| has(&replica, key, "live"));
     replica.kill();
+    // The promotion would otherwise find the primary at its stored address, and be refused.
+    let role = replica.data_dir.join("ROLE");
+    let stored = fs::read_to_string(&role).unwrap();
+    fs::write(role, stored.replace(&url(primary), &url(&replica))).unwrap();
     primary.site.start("replica", &["--replica-of", &url(&replica)])
 }
 
