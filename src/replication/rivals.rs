@@ -74,7 +74,7 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infall
     }
 }
 
-/// What the asked node is to this one.
+/// The relation of the asked node to this read replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Source,
