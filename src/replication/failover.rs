@@ -3,7 +3,7 @@
 //! The new primary informs the old one until it steps down. An old primary that starts again also asks its replicas, before it
 //! opens its data: a write that it confirmed until it was informed would be lost.
 
-use std::{net::ToSocketAddrs, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{
@@ -25,6 +25,7 @@ use super::{
     },
     status::Status,
 };
+pub use crate::node::role::is_same;
 use crate::node::{
     Node,
     error::{Code, Error, Result},
@@ -145,18 +146,6 @@ pub fn find_successor(
         tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
     }
     Ok(found)
-}
-
-/// Whether two addresses are the same, also if one has a host name and the other an IP address.
-pub fn is_same(a: &Address, b: &Address) -> bool {
-    let resolved = |address: &Address| {
-        (address.host(), address.port()).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>()
-    };
-    a == b
-        || a.port() == b.port() && {
-            let a = resolved(a);
-            resolved(b).iter().any(|b| a.contains(b))
-        }
 }
 
 async fn ask_all(

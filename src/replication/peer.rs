@@ -24,6 +24,10 @@ use crate::node::{
 const REPLY_DEADLINE: Duration = Duration::from_secs(10);
 /// The longest reply, except for files.
 const REPLY_LEN_MAX: usize = 1 << 20;
+const STATUS: &str = "/v1/log/status";
+
+/// The head of a reply with any status, or the error of the connection.
+type Outcome = Result<Response<Incoming>, emberkeep_client::Error>;
 
 /// A connection that carries records.
 pub type Records = TokioIo<hyper::upgrade::Upgraded>;
@@ -88,8 +92,22 @@ impl Peer {
 
     /// Why a node that runs does not talk to this one: their peer keys, certificates or schemes do not fit.
     pub(crate) async fn refusal(&self) -> Option<String> {
-        let request = Request::get("/v1/log/status").header(FORMAT_HEADER, FORMAT_MAX).body(()).ok()?;
-        match timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await.ok()? {
+        self.refusal_in(&self.exchange(Request::get(STATUS)).await.ok()?)
+    }
+
+    /// The status of a node that may be gone. `Refused` means that it runs and does not talk to this one, as in
+    /// [`refusal`](Self::refusal). The answer of any other service at its address is `Lost`.
+    pub(super) async fn probe(&self) -> Result<(Status, Extras), NoReply> {
+        let outcome = self.exchange(Request::get(STATUS)).await?;
+        if let Some(why) = self.refusal_in(&outcome) {
+            return Err(Refused(Refusal::Other(why)));
+        }
+        let status = async { self.read_status(self.accept(outcome).await?).await };
+        status.await.map_err(|error| if let Refused(_) = error { Lost(error.to_string()) } else { error })
+    }
+
+    fn refusal_in(&self, outcome: &Outcome) -> Option<String> {
+        match outcome {
             Ok(reply) => {
                 // Another service may have the address of a lost node. A port with TLS answers plain HTTP in text.
                 let (status, kind) = (reply.status(), reply.headers().get(header::CONTENT_TYPE));
@@ -112,16 +130,19 @@ impl Peer {
     pub(crate) async fn status_for_backup<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<(Status, T), NoReply> {
-        self.status_at("/v1/log/status?backup=true").await
+        self.read_status(self.ask(&format!("{STATUS}?backup=true"), &[]).await?).await
     }
 
     /// The [`Status`] of the node, and its [`Extras`].
     pub(crate) async fn status_with_extras(&self) -> Result<(Status, Extras), NoReply> {
-        self.status_at("/v1/log/status").await
+        self.read_status(self.ask(STATUS, &[]).await?).await
     }
 
-    async fn status_at<T: serde::de::DeserializeOwned>(&self, target: &str) -> Result<(Status, T), NoReply> {
-        let body = self.whole(self.ask(target, &[]).await?).await?;
+    async fn read_status<T: serde::de::DeserializeOwned>(
+        &self,
+        response: Response<Incoming>,
+    ) -> Result<(Status, T), NoReply> {
+        let body = self.whole(response).await?;
         let parse = || Ok((serde_json::from_slice(&body)?, serde_json::from_slice(&body)?));
         parse().map_err(|e: serde_json::Error| self.unexpected(&e.to_string()))
     }
@@ -252,10 +273,17 @@ impl Peer {
         &self,
         request: hyper::http::request::Builder,
     ) -> Result<Response<Incoming>, NoReply> {
+        self.accept(self.exchange(request).await?).await
+    }
+
+    async fn exchange(&self, request: hyper::http::request::Builder) -> Result<Outcome, NoReply> {
         let request = request.header(FORMAT_HEADER, FORMAT_MAX).body(()).map_err(|e| Lost(e.to_string()))?;
-        let response = timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await;
-        let response = response.map_err(|_| Lost(format!("{} does not answer", self.0.address())))?;
-        let response = response.map_err(|e| Lost(e.to_string()))?;
+        let outcome = timeout(REPLY_DEADLINE, self.0.send_as_peer(request)).await;
+        outcome.map_err(|_| Lost(format!("{} does not answer", self.0.address())))
+    }
+
+    async fn accept(&self, outcome: Outcome) -> Result<Response<Incoming>, NoReply> {
+        let response = outcome.map_err(|e| Lost(e.to_string()))?;
         let status = response.status();
         if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);

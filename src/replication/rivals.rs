@@ -3,12 +3,15 @@
 use std::{convert::Infallible, future::pending, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use super::{
     failover::AGAIN,
-    peer::{NoReply::NotReady, Peer},
+    peer::{
+        NoReply::{Lost, NotReady, Refused},
+        Peer,
+    },
     sources::{ANSWERS_WITHIN, has_same_data, third_nodes},
     status::Status,
 };
@@ -31,21 +34,26 @@ pub(super) async fn judge(
     let (sources, listed) = (node.topology().sources(), third_nodes(node, followed.address()));
     // Every election raises the term, so no replica set has written data of term 0.
     let was_pair = node.stats().appended.term() == 0 && listed.is_empty();
-    let may_have_forgotten = (sources.is_none() && !was_pair).then(|| {
-        let why = "this replica has not reached its primary since its startup, and does not know which other nodes have its data";
-        TakeOverAnswer::Unsure(why.to_owned())
+    let why_unknown = match &sources {
+        None if !was_pair => Some("has not reached its primary since its startup"),
+        Some(Sources { has_unverified: true, .. }) => Some("could not verify another read replica"),
+        _ => None,
+    };
+    let unknown = why_unknown.map(|why| {
+        TakeOverAnswer::Unsure(format!(
+            "this replica {why}, and does not know which other nodes have its data"
+        ))
     });
     let Sources { nodes, mut siblings, .. } = sources.unwrap_or_default();
     siblings.extend(listed);
-    let (of_sources, of_siblings, of_followed, rejection) = tokio::join!(
+    // A node that has not answered the handover may still run, and reject this node or have been promoted itself.
+    let ask_followed =
+        (outcome == HandOver::NoAnswer).then(|| timeout(FOLLOWED_WITHIN, ask(node, followed, Kind::Sibling)));
+    let (of_sources, of_siblings, of_followed) = tokio::join!(
         ask_all(node, &nodes, Kind::Source, key),
         ask_all(node, &siblings, Kind::Sibling, key),
-        // A followed replica does not hand over, and may be promoted itself.
-        timeout(FOLLOWED_WITHIN, ask(node, followed, Kind::Sibling)),
-        // A primary that rejects this node would also reject the news of its promotion.
-        timeout(FOLLOWED_WITHIN, followed.refusal()),
+        OptionFuture::from(ask_followed),
     );
-    let doubts = may_have_forgotten.into_iter().chain(rejection.ok().flatten().map(unsure));
     // An operator can overrule a doubt, so it must not hide a refusal.
     let rank = |answer: &TakeOverAnswer| match answer {
         TakeOverAnswer::Member(_) | TakeOverAnswer::OtherPrimary(_) => 0,
@@ -53,8 +61,8 @@ pub(super) async fn judge(
         TakeOverAnswer::Unsure(_) => 2,
         TakeOverAnswer::Primary(_) => 3,
     };
-    let of_followed = of_followed.ok().flatten().filter(|_| outcome == HandOver::NoAnswer);
-    let answers = of_sources.into_iter().chain(of_siblings).chain(of_followed).chain(doubts);
+    let of_followed = of_followed.and_then(|answer| answer.ok()?);
+    let answers = of_sources.into_iter().chain(of_siblings).chain(of_followed).chain(unknown);
     answers.chain([TakeOverAnswer::Primary(outcome)]).min_by_key(rank).expect("the outcome is an answer")
 }
 
@@ -81,10 +89,6 @@ enum Kind {
     Sibling,
 }
 
-fn unsure(why: String) -> TakeOverAnswer {
-    TakeOverAnswer::Unsure(format!("a node that may have this data is running ({why})"))
-}
-
 async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerKey>) -> Vec<TakeOverAnswer> {
     let peers = Vec::from_iter(others.iter().map(|at| Peer::new(at.clone(), key.cloned())));
     let asked = peers.iter().map(|peer| timeout(ANSWERS_WITHIN, ask(node, peer, kind)));
@@ -94,7 +98,7 @@ async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerK
 /// The objection of another node to a promotion of this one, if it has one.
 async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
     let address = other.address().clone();
-    let why = match other.status_with_extras().await {
+    let why = match other.probe().await {
         // After an interrupted handover this node is its own source.
         Ok((status, extras)) if extras.run_id == node.run_id() || !has_same_data(node, &status) => {
             return None;
@@ -107,11 +111,12 @@ async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
         }
         // A replica stops naming its primary before it asks the others. So of two promotions at once, at least one sees the other.
         Ok((Status { primary: None, .. }, _)) => format!("{address} is being promoted too"),
+        Err(rejection @ Refused(_)) => rejection.to_string(),
         // A sibling is expected to run.
         _ if kind == Kind::Sibling => return None,
         Ok((Status { primary: Some(primary), .. }, _)) => format!("{address} follows {primary}"),
         Err(NotReady(why)) => why,
-        Err(_) => other.refusal().await?,
+        Err(Lost(_)) => return None,
     };
-    Some(unsure(why))
+    Some(TakeOverAnswer::Unsure(format!("a node that may have this data is running ({why})")))
 }

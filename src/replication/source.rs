@@ -20,7 +20,6 @@ use tokio::{
 
 pub(crate) use self::for_backup::ForBackup;
 use super::{
-    failover::is_same,
     record::{self, Record},
     status::Status,
 };
@@ -301,11 +300,7 @@ impl Source {
                     let Some(successor) = replica else {
                         return "it asked to take over, but has not sent its address".to_owned();
                     };
-                    // If the two follow each other, this node may know its successor by a host name.
-                    let followed = self.node.upstream().map(|upstream| upstream.primary);
-                    let successor =
-                        followed.filter(|at| is_same(at, successor)).unwrap_or_else(|| successor.clone());
-                    match self.node.hand_over(successor) {
+                    match self.node.hand_over(successor.clone()) {
                         Ok(position) => end.send_replace(Some(position.lsn)),
                         Err(error) => return format!("this node cannot hand over: {error}"),
                     };

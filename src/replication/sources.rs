@@ -9,7 +9,10 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     failover::is_same,
-    peer::Peer,
+    peer::{
+        NoReply::{self, Lost, Refused},
+        Peer,
+    },
     status::{Extras, Status},
 };
 use crate::node::{Node, role::sources::Sources, upgrade::FORMAT_OPERATIONS};
@@ -53,8 +56,7 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
             nodes.push(address);
         }
     }
-    let siblings = node.topology().sources().unwrap_or_default().siblings;
-    remember(node, Sources { nodes, are_members, siblings });
+    remember(node, Sources { nodes, are_members, ..node.topology().sources().unwrap_or_default() });
 }
 
 /// Records the sources. A replica that cannot store them goes on following.
@@ -69,7 +71,7 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
     node.replication().set_follows_itself(false);
     loop {
         if !node.is_member()
-            && let Some((status, extras)) = status_of(followed, key).await
+            && let Ok((status, extras)) = status_of(followed, key).await
         {
             learn(node, followed, &status, &extras);
             if has_same_data(node, &status) {
@@ -85,29 +87,32 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
     }
 }
 
-async fn status_of(at: &Address, key: Option<&PeerKey>) -> Option<(Status, Extras)> {
-    timeout(ANSWERS_WITHIN, Peer::new(at.clone(), key.cloned()).status_with_extras()).await.ok()?.ok()
+async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
+    let answer = timeout(ANSWERS_WITHIN, Peer::new(at.clone(), key.cloned()).probe()).await;
+    answer.map_err(|elapsed| Lost(elapsed.to_string()))?
 }
 
-/// The nodes with this data, besides this node and the one that it follows.
+/// The nodes that may have this data, besides this node and the one that it follows.
+#[derive(Default)]
 struct Survey {
     found: Vec<Address>,
-    /// Every node has answered, so a sibling that was not found is gone.
-    is_complete: bool,
+    /// A node has not named its read replicas, so a sibling that was not found may still run.
+    is_partial: bool,
+    /// As [`Sources::has_unverified`].
+    has_unverified: bool,
     /// This node has answered at the address of a source.
     is_own_source: bool,
+    /// The addresses under which other nodes would list this node.
+    own: Vec<Address>,
 }
 
 impl Survey {
     /// Asks the sources for their read replicas, and each of those for its own. `extras` are those of the followed node.
     async fn take(node: &Node, followed: &Address, extras: &Extras, key: Option<&PeerKey>) -> Survey {
-        let replicas_of = |at: &Address, extras: &Extras| {
-            Vec::from_iter(extras.replicas.iter().filter_map(|name| Address::named(name, at.host()).ok()))
-        };
-        let mut survey = Survey { found: Vec::new(), is_complete: true, is_own_source: false };
+        let mut survey = Survey::default();
         let mut asked = vec![followed.clone()];
         let sources = node.topology().sources().unwrap_or_default().nodes;
-        let mut named = [sources.clone(), replicas_of(followed, extras)].concat();
+        let mut named = [sources.clone(), survey.replicas_of(node, followed, extras)].concat();
         while !named.is_empty() {
             let first_new = asked.len();
             for at in named.drain(..) {
@@ -117,24 +122,41 @@ impl Survey {
             }
             let new = &asked[first_new..];
             for (at, answer) in new.iter().zip(join_all(new.iter().map(|at| status_of(at, key))).await) {
-                survey.is_complete &= answer.is_some();
-                if let Some((_, extras)) = answer.filter(|(status, _)| has_same_data(node, status)) {
-                    named.extend(replicas_of(at, &extras));
-                    if extras.run_id == node.run_id() {
-                        survey.is_own_source |= sources.contains(at);
-                    } else {
-                        survey.found.push(at.clone());
+                match answer {
+                    Ok((status, _)) if !has_same_data(node, &status) => {}
+                    Ok((_, extras)) => {
+                        named.extend(survey.replicas_of(node, at, &extras));
+                        if extras.run_id == node.run_id() {
+                            survey.is_own_source |= sources.contains(at);
+                        } else {
+                            survey.found.push(at.clone());
+                        }
                     }
+                    // This node's certificate need not cover its listed address.
+                    Err(Refused(_)) if survey.own.contains(at) => {}
+                    Err(Refused(_)) if !sources.contains(at) => {
+                        survey.found.push(at.clone());
+                        survey.has_unverified = true;
+                    }
+                    Err(_) => survey.is_partial = true,
                 }
             }
         }
         survey
     }
 
+    /// The read replicas of the node `at`. Records the address under which it would list this node.
+    fn replicas_of(&mut self, node: &Node, at: &Address, extras: &Extras) -> Vec<Address> {
+        let seen_from_here = |name: &String| Address::named(name, at.host()).ok();
+        let own = Address::named(&node.names().http, &extras.caller_host).ok();
+        self.own.extend(own.and_then(|own| seen_from_here(&own.to_name())));
+        extras.replicas.iter().filter_map(seen_from_here).collect()
+    }
+
     fn remember(self, node: &Node) {
         let Some(mut sources) = node.topology().sources() else { return };
-        // The replicas of a silent node may still run.
-        sources.siblings.retain(|known| !self.is_complete && !self.found.contains(known));
+        sources.has_unverified = self.has_unverified || self.is_partial && sources.has_unverified;
+        sources.siblings.retain(|known| self.is_partial && !self.found.contains(known));
         sources.siblings.splice(..0, self.found.into_iter().filter(|at| !sources.nodes.contains(at)));
         sources.siblings.truncate(NODES_MAX);
         remember(node, sources);

@@ -50,20 +50,21 @@ pub(crate) struct Extras {
     pub replicas: Vec<String>,
     /// The id of the process, by which a node recognises its own answer.
     pub run_id: String,
+    /// The IP address that the request came from. With it, a read replica finds itself in `replicas`.
+    pub caller_host: String,
 }
 
 impl Extras {
-    pub fn of(node: &Node) -> Extras {
+    pub fn of(node: &Node, caller_host: String) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
-        let (mut replicas, members) = (node.replicas(), node.replica_set().replicas);
-        replicas.retain(|replica| members.iter().all(|member| member.at != replica.at));
         Extras {
             format_version: node.config().format_version(),
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
             sources: sources.nodes.iter().map(Address::to_name).collect(),
-            replicas: replicas.iter().map(|replica| replica.at.http.to_name()).collect(),
+            replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
+            caller_host,
         }
     }
 }

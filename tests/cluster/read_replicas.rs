@@ -3,7 +3,7 @@
 use std::{fs, thread};
 
 use super::members::start_spare;
-use crate::support::{Cluster, Node, Security, Site, budget, wait::eventually};
+use crate::support::{Cluster, Node, Run, Security, Site, budget, wait::eventually};
 
 const FORMAT_3: &[&str] = &["--format-version", "3"];
 
@@ -38,6 +38,25 @@ fn promote_at_once(first: &Node, second: &Node) -> [u16; 2] {
 
 fn has_stored(replica: &Node, other: &Node) -> bool {
     role_file(replica).contains(&format!(":{}\"", other.http.port()))
+}
+
+/// A read replica with a self-signed certificate. No node accepts it, not even the replica, as if it lacked the IP address.
+fn unverifiable_replica_of(primary: &Node, name: &str) -> Node {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+    let [certificate, key] = ["pem", "key"].map(|kind| format!("{name}.{kind}"));
+    fs::write(primary.site.path(&certificate), made.cert.pem()).unwrap();
+    fs::write(primary.site.path(&key), made.signing_key.serialize_pem()).unwrap();
+    let flags = ["--replica-of", &primary.url(), "--tls-cert", &certificate, "--tls-key", &key];
+    let mut replica = primary.site.node(name, &flags);
+    replica.spawn();
+    replica.says("this replica follows");
+    replica
+}
+
+/// Runs a tool that trusts the certificate of an [`unverifiable_replica_of`].
+fn run_trusting(replica: &Node, line: &str) -> Run {
+    let mut tool = replica.site.tool(&format!("{line} --url {}", replica.url()));
+    Run::of(tool.env("SSL_CERT_FILE", format!("{}.pem", replica.name)))
 }
 
 #[test]
@@ -194,6 +213,42 @@ fn a_replica_that_its_primary_rejects_is_not_promoted_without_force() {
     replica.run("promote").is(2, &["is running", "promote --force"]);
     primary.kill();
     replica.run("promote").is(0, &[]);
+}
+
+#[test]
+fn a_replica_whose_sibling_has_an_unverifiable_certificate_needs_force() {
+    let mut primary = Site::with(Security::TlsAndKeys).start("primary", &[]);
+    let [first, mut second] = ["first", "second"].map(|name| unverifiable_replica_of(&primary, name));
+    eventually(|| has_stored(&first, &second) && has_stored(&second, &first));
+    primary.kill();
+    run_trusting(&second, "promote").is(2, &["certificate", "promote --force"]);
+    run_trusting(&second, "promote --force").is(0, &[]);
+    run_trusting(&first, "promote").is(2, &["certificate", "promote --force"]);
+    // The read replicas of `second` could still run.
+    second.kill();
+    run_trusting(&first, "promote").is(2, &["could not verify", "promote --force"]);
+}
+
+#[test]
+fn a_replica_with_an_unverifiable_certificate_needs_no_force_once_its_sibling_has_left() {
+    let mut primary = Site::with(Security::TlsAndKeys).start("primary", &[]);
+    let [first, mut second] = ["first", "second"].map(|name| unverifiable_replica_of(&primary, name));
+    eventually(|| has_stored(&first, &second));
+    second.kill();
+    eventually(|| !has_stored(&first, &second));
+    primary.kill();
+    run_trusting(&first, "promote").is(0, &[]);
+}
+
+#[test]
+fn a_replica_needs_force_while_a_sibling_with_another_peer_key_runs() {
+    let mut primary = Site::with(Security::Keys).start("primary", &[]);
+    let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&second, &first));
+    primary.kill();
+    first.variables.push(("EMBERKEEP_PEER_KEY".into(), "another-key-of-the-peers".into()));
+    first.restart();
+    second.run("promote").is(2, &["is running", "promote --force"]);
 }
 
 #[test]

@@ -78,7 +78,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         extras: Extras,
     }
-    let extras = Extras::of(&app.node);
+    let extras = Extras::of(&app.node, remote_host(&request));
     Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
 }
 

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use emberkeep_client::Address;
 use emberkeep_storage::{Lsn, Role};
 use tokio::time::timeout;
 
@@ -73,6 +74,18 @@ impl Replication {
         let replicas = replicas(&members);
         self.set.write().replicas = replicas;
         self.confirmed.send_replace(());
+    }
+
+    /// The addresses of the read replicas that are connected.
+    pub(crate) fn read_replicas(&self) -> Vec<Address> {
+        let members = self.set.read().members.clone();
+        let replicas = self.replicas.lock();
+        let connected = replicas.connected.values().map(|replica| &replica.at);
+        // A member connects in the same way while it copies the data.
+        connected
+            .filter(|at| members.values().all(|member| member != *at))
+            .map(|at| at.http.clone())
+            .collect()
     }
 
     /// Removes a replica that has disconnected.

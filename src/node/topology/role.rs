@@ -12,7 +12,7 @@ mod promotion;
 pub(crate) mod restored;
 pub(crate) mod sources;
 
-use std::{collections::BTreeMap, io::Write as _, path::Path, time::Duration};
+use std::{collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{
@@ -193,6 +193,18 @@ fn save(decision: &Decision, sources: &StoredSources, vfs: &dyn Vfs, data_dir: &
     save().map(drop).map_err(failed)
 }
 
+/// Whether two addresses are the same, also if one has a host name and the other an IP address.
+pub fn is_same(a: &Address, b: &Address) -> bool {
+    let resolved = |address: &Address| {
+        (address.host(), address.port()).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>()
+    };
+    a == b
+        || a.port() == b.port() && {
+            let a = resolved(a);
+            resolved(b).iter().any(|b| a.contains(b))
+        }
+}
+
 impl Topology {
     /// Stores the primary in the file `ROLE`, and follows it from now on.
     pub fn follow(&self, primary: Address) -> Result<()> {
@@ -309,7 +321,8 @@ impl Topology {
         self.refuse_fixed_role()?;
         if self.log.role() == Role::Replica {
             let followed = self.log.upstream().map(|upstream| upstream.primary);
-            if followed.as_ref() != Some(&successor) {
+            // If the two follow each other, this node may know its successor by a host name.
+            if !followed.is_some_and(|followed| is_same(&followed, &successor)) {
                 return Err(Error::invalid("this node is a replica of another node, so it cannot hand over"));
             }
             // Otherwise each of the two would hand over to the other, and both would be promoted.

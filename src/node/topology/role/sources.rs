@@ -21,6 +21,9 @@ pub(crate) struct Sources {
     pub are_members: bool,
     /// The other read replicas of this data, whichever node they follow. One of them may be promoted first.
     pub siblings: Vec<Address>,
+    /// The certificate or the peer key of a sibling does not fit, so the read replicas of that sibling are unknown.
+    #[serde(default)]
+    pub has_unverified: bool,
 }
 
 /// The part of the file that format version 4 adds.
