@@ -88,6 +88,11 @@ const KNOWN_FROM_VALKEY: &[(&str, Rule)] = &[
             (name.starts_with(b"Z") || name.starts_with(b"BZ")) && same_but_for_digits(ours, theirs)
         },
     ),
+    ("a negative weight turns Valkey's stored -0 into 0, and our 0 into -0", |args, ours, theirs| {
+        (named(args, "ZUNION") || named(args, "ZINTER"))
+            && args.iter().skip_while(|word| *word != b"WEIGHTS").any(|word| word == b"-1")
+            && same_but_for_digits(&with_unsigned_zeros(ours), theirs)
+    }),
     (
         "a negative offset selects nothing; in large sets Valkey counts it from the end",
         |args, ours, theirs| {
@@ -173,6 +178,14 @@ fn same_but_for_time(ours: &Value, theirs: &Value) -> bool {
                 || is_latest(ours, theirs)
                 || is_too_long_for_lcs(ours)
         }
+    }
+}
+
+fn with_unsigned_zeros(value: &Value) -> Value {
+    match value {
+        Value::Array(items) => Value::Array(items.iter().map(with_unsigned_zeros).collect()),
+        Value::Bulk(text) if text == b"-0" => Value::Bulk(b"0".to_vec()),
+        other => other.clone(),
     }
 }
 
