@@ -150,12 +150,15 @@ step_explore() {
   "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-10000}" --seed "$EMBERKEEP_SEED"
 }
 
-# Replica sets in virtual time, with power cuts, a bad network and injected bugs. With one fault at a time, writes resume
-# within 5 s, or health says why not.
-step_sets() {
-  EMBERKEEP_SET_SEEDS=${SET_SEEDS:-25} \
-    some_tests "${unit_tests[@]}" replica_set::tests::simulation -- --ignored --nocapture
-}
+# simulate_sets <filters of tests…>: replica sets in virtual time.
+simulate_sets() { EMBERKEEP_SET_SEEDS=${SET_SEEDS:-25} some_tests "${unit_tests[@]}" -- --ignored --nocapture "$@"; }
+
+# Many faults at once, among them power cuts and a bad network.
+step_set_faults() { simulate_sets a_replica_set_keeps_its_promises; }
+
+# Injected bugs, damaged files, and interrupted changes of members and zones. With one fault at a time, writes resume within 5 s,
+# or health says why not.
+step_sets() { simulate_sets replica_set::tests::simulation --skip a_replica_set_keeps_its_promises; }
 
 # Replica sets of real processes: damaged files, frozen and full disks, slow links, new addresses and limits.
 step_nemesis() {

@@ -327,7 +327,7 @@ fn a_seed_repeats_its_run_exactly() {
 }
 
 #[test]
-#[ignore = "many seeds: .ci/run sets"]
+#[ignore = "many seeds: .ci/run set_faults"]
 fn a_replica_set_keeps_its_promises_whatever_fails_in_sampled_runs() {
     seeds::check(seeds::many(1), |seed| run(seed, None));
 }
