@@ -33,7 +33,7 @@ mod rivals;
 #[cfg(test)]
 mod simulation;
 pub mod source;
-mod sources;
+pub(crate) mod sources;
 pub(crate) mod status;
 
 /// The earlier name of [`failover`].

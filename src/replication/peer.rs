@@ -15,6 +15,7 @@ use super::{
     status::{Extras, Status},
 };
 use crate::node::{
+    Node,
     error::Code,
     replication::{Names, show_id},
     upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
@@ -98,7 +99,18 @@ impl Peer {
     /// The status of a node that may be gone. `Refused` means that it runs and does not talk to this one, as in
     /// [`refusal`](Self::refusal). The answer of any other service at its address is `Lost`.
     pub(super) async fn probe(&self) -> Result<(Status, Extras), NoReply> {
-        let outcome = self.exchange(Request::get(STATUS)).await?;
+        self.probe_at(STATUS).await
+    }
+
+    /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a sibling.
+    pub(super) async fn probe_as_candidate(&self, own: &Node) -> Result<(Status, Extras), NoReply> {
+        let data_set = own.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default();
+        let (address, run_id) = (&own.names().http, own.run_id());
+        self.probe_at(&format!("{STATUS}?candidate={address}&data_set={data_set}&run_id={run_id}")).await
+    }
+
+    async fn probe_at(&self, target: &str) -> Result<(Status, Extras), NoReply> {
+        let outcome = self.exchange(Request::get(target)).await?;
         if let Some(why) = self.refusal_in(&outcome) {
             return Err(Refused(Refusal::Other(why)));
         }

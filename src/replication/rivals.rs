@@ -3,6 +3,7 @@
 use std::{convert::Infallible, future::pending, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::Role;
 use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
@@ -68,12 +69,21 @@ pub(super) async fn judge(
 
 /// Makes `/health` of a promoted node warn while one of its former siblings was promoted too.
 pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infallible {
-    let siblings = node.topology().sources().unwrap_or_default().siblings;
+    let siblings = match node.topology().sources() {
+        Some(sources) => sources.siblings,
+        // Before format version 4, only the list of replicas survives a restart.
+        None if node.topology().was_promoted().unwrap_or(false) => {
+            node.topology().remembered_replicas().unwrap_or_default()
+        }
+        None => Vec::new(),
+    };
     if siblings.is_empty() {
         return pending().await;
     }
     loop {
-        for answer in ask_all(node, &siblings, Kind::Sibling, key).await {
+        let followers = node.replication().read_replicas();
+        let others = Vec::from_iter(siblings.iter().filter(|at| !followers.contains(at)).cloned());
+        for answer in ask_all(node, &others, Kind::Sibling, key).await {
             if let TakeOverAnswer::OtherPrimary(rival) = answer {
                 node.topology().note_rival(&format!("the read replica {rival} was promoted too"));
             }
@@ -98,7 +108,12 @@ async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerK
 /// The objection of another node to a promotion of this one, if it has one.
 async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
     let address = other.address().clone();
-    let why = match other.probe().await {
+    // Only a running promotion announces itself. A promoted node that did so for good could block the failover of an independent copy.
+    let answer = match node.role() {
+        Role::Replica => other.probe_as_candidate(node).await,
+        _ => other.probe().await,
+    };
+    let why = match answer {
         // After an interrupted handover this node is its own source.
         Ok((status, extras)) if extras.run_id == node.run_id() || !has_same_data(node, &status) => {
             return None;

@@ -89,19 +89,19 @@ impl Source {
             // The quorum may need the very member that asks, because it has to copy the data.
             () = tokio::time::sleep(COMMIT_WAIT), if self.node.is_member() => self.engine().agreed_position(),
         };
-        let node = self.node.clone();
-        let was_promoted = run_blocking(move || node.topology().was_promoted()).await?;
-        Ok(Status {
+        let status = Status {
             // A replica that takes over will be the primary itself, so it names none.
             primary: match &*self.node.replication().orders().borrow() {
                 Order::Follow(primary) => Some(primary.to_name()),
                 _ => None,
             },
             resp: self.node.names().resp.clone(),
-            was_promoted,
             members: self.node.replica_set().members.values().map(|member| member.http.to_string()).collect(),
             ..Status::of(self.engine(), position).map_err(Error::from_engine)?
-        })
+        };
+        // Read after the role. Otherwise a node that has just been promoted could look like an independent copy.
+        let node = self.node.clone();
+        Ok(Status { was_promoted: run_blocking(move || node.topology().was_promoted()).await?, ..status })
     }
 
     /// The description of the last snapshot, which is kept from now on until no node has fetched from it for a while. If it

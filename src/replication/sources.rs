@@ -1,6 +1,6 @@
 //! A read replica learns its sources and siblings from the other nodes. `rivals` asks them around a promotion.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::Position;
@@ -15,7 +15,9 @@ use super::{
     },
     status::{Extras, Status},
 };
-use crate::node::{Node, role::sources::Sources, upgrade::FORMAT_OPERATIONS};
+use crate::node::{
+    Node, error, replication::show_id, role::sources::Sources, run_blocking, upgrade::FORMAT_OPERATIONS,
+};
 
 /// How long a read replica waits for a source or a sibling.
 pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
@@ -77,8 +79,11 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
             if has_same_data(node, &status) {
                 let survey = Survey::take(node, followed, &extras, key).await;
                 node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
-                if extras.format_version < FORMAT_OPERATIONS {
-                    note_third_node(node, followed, &status, &survey.found);
+                if extras.format_version < FORMAT_OPERATIONS
+                    && let (Ok(position), Some(third)) =
+                        (status.position.parse::<Position>(), survey.found.first())
+                {
+                    note_third_node(node, followed, position.lsn.term(), third);
                 }
                 survey.remember(node);
             }
@@ -163,12 +168,39 @@ impl Survey {
     }
 }
 
+/// Records a node that is being promoted as a sibling, because it may have joined after the last survey of this read replica.
+///
+/// Call this before reading the status for the candidate. If this replica is promoted at the same time, then either it asks the
+/// candidate, or its status shows its own promotion.
+pub(crate) async fn note_candidate(
+    node: &Arc<Node>,
+    candidate: Address,
+    data_set: &str,
+    run_id: &str,
+) -> error::Result<()> {
+    let is_sibling =
+        run_id != node.run_id() && node.engine().data_set().is_ok_and(|own| show_id(own.id) == data_set);
+    let Some(upstream) = node.upstream().filter(|_| is_sibling && !node.is_member()) else { return Ok(()) };
+    let node = node.clone();
+    run_blocking(move || {
+        if node.config().format_version() < FORMAT_OPERATIONS {
+            note_third_node(&node, &upstream.primary, node.stats().appended.term(), &candidate);
+        }
+        if let Some(mut sources) = node.topology().sources() {
+            sources.siblings.retain(|known| *known != candidate);
+            sources.siblings.insert(0, candidate);
+            sources.siblings.truncate(NODES_MAX);
+            remember(&node, sources);
+        }
+        Ok(())
+    })
+    .await
+}
+
 /// Older formats store no sources. One further node in the list of replicas shows after a restart that some were forgotten.
-fn note_third_node(node: &Node, followed: &Address, status: &Status, found: &[Address]) {
+fn note_third_node(node: &Node, followed: &Address, term: u64, third: &Address) {
     // A later term shows that by itself. Its nodes may also be members, which a promoted node must not follow at its startup.
-    let is_first_term = status.position.parse::<Position>().is_ok_and(|position| position.lsn.term() == 0);
-    if is_first_term
-        && let Some(third) = found.first()
+    if term == 0
         && third_nodes(node, followed).is_empty()
         && let Err(error) = node.topology().remember_replica(third)
     {

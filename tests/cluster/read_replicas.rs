@@ -3,7 +3,10 @@
 use std::{fs, thread};
 
 use super::members::start_spare;
-use crate::support::{Cluster, Node, Run, Security, Site, budget, wait::eventually};
+use crate::support::{
+    Cluster, Node, Run, Security, Site, budget,
+    wait::{eventually, wait_for},
+};
 
 const FORMAT_3: &[&str] = &["--format-version", "3"];
 
@@ -258,6 +261,64 @@ fn after_the_loss_of_a_primary_only_one_of_its_replicas_is_promoted() {
     primary.kill();
     first.run("promote").is(0, &[]);
     second.run("promote").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn a_replica_is_not_promoted_beside_a_sibling_that_joined_after_its_last_survey() {
+    for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
+        let mut primary = Site::with(security).start("primary", flags);
+        let mut old = replica_of(&primary);
+        let without_sibling = wait_for("the first survey", || {
+            let role = role_file(&old);
+            (flags == FORMAT_3 || role.contains("sources")).then_some(role).ok_or("no sources")
+        });
+        let young = replica_of(&primary);
+        eventually(|| has_stored(&young, &old));
+        primary.kill();
+        // The next survey of `old` may have found `young` already, so that is undone.
+        old.kill();
+        fs::write(old.data_dir.join("ROLE"), without_sibling).unwrap();
+        old.serve();
+        young.run("promote").is(0, &[]);
+        old.run("promote --force").is(2, &["takes writes for this data"]);
+        old.restart();
+        old.run("promote --force").is(2, &["takes writes for this data"]);
+    }
+}
+
+#[test]
+fn a_read_replica_stores_another_candidate_with_its_data_until_its_next_survey() {
+    let mut primary = Node::start(&[]);
+    let replica = replica_of(&primary);
+    eventually(|| role_file(&replica).contains("sources"));
+    let status = replica.json("/v1/log/status");
+    let [data_set, run_id] = ["data_set", "run_id"].map(|field| status[field].as_str().unwrap());
+    let is_stored_by = |node: &Node, data_set: &str, run_id: &str| {
+        node.json(&format!("/v1/log/status?candidate=:1&data_set={data_set}&run_id={run_id}"));
+        role_file(node).contains(":1\"")
+    };
+    assert!(!is_stored_by(&primary, data_set, "other"));
+    primary.kill();
+    assert!(!is_stored_by(&replica, "other", "other"));
+    assert!(!is_stored_by(&replica, data_set, run_id));
+    assert!(is_stored_by(&replica, data_set, "other"));
+    assert_eq!(replica.request("GET", "/v1/log/status?candidate=:port", b"").status, 400);
+    // A candidate that has not become a primary must not burden later promotions.
+    primary.serve();
+    eventually(|| !role_file(&replica).contains(":1\""));
+}
+
+#[test]
+fn with_format_3_a_promoted_replica_still_warns_of_its_promoted_sibling_after_a_restart() {
+    let mut primary = Node::start(FORMAT_3);
+    let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&first, &second));
+    primary.kill();
+    first.run("promote").is(0, &[]);
+    first.kill();
+    second.run("promote").is(0, &[]);
+    first.serve();
+    eventually(|| first.health().contains("another server takes writes"));
 }
 
 #[test]

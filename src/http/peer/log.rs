@@ -3,6 +3,7 @@
 //! | request | reply |
 //! |---|---|
 //! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
+//! | `GET /v1/log/status?candidate=ADDRESS&data_set=ID&run_id=ID` | the same, for a caller that is being promoted: a read replica first records it as a sibling |
 //! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
 //! | `POST /v1/log/lease?id=ID&after=LSN[&snapshot=LSN][&done=N&left=N&steps=N][&end=true]` | keeps that log and snapshot for 20 s; a backup adds its progress |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
@@ -44,6 +45,7 @@ use crate::{
         lease::{BackupProgress, Terms},
         record::PROTOCOL,
         source::{self, Reader},
+        sources,
         status::Extras,
     },
 };
@@ -58,6 +60,14 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     let (status, more) = match request.uri().query() {
         Some("backup=true") => {
             app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
+        }
+        Some(query) if query.starts_with("candidate=") => {
+            let query = Query::parse(Some(query), &["candidate", "data_set", "run_id"])?;
+            let text = |name| query.text(name).map(Option::unwrap_or_default);
+            let candidate = Address::named(text("candidate")?, &remote_host(&request));
+            let candidate = candidate.map_err(Error::invalid)?;
+            sources::note_candidate(&app.node, candidate, text("data_set")?, text("run_id")?).await?;
+            (app.source.status().await?, None)
         }
         _ => (app.source.status().await?, None),
     };
