@@ -59,9 +59,12 @@ impl Address {
     /// Parses an address that another node has reported: a full address, or only `:port` if the node is on the machine `host`.
     ///
     /// # Errors
-    /// A message for people if the address is malformed.
+    /// A message for people if the address is malformed or too long.
     pub fn named(text: &str, host: &str) -> Result<Address, String> {
         let (is_encrypted, rest) = without_scheme(text);
+        if rest.len() > AUTHORITY_LEN_MAX {
+            return Err(format!("an address has at most {AUTHORITY_LEN_MAX} bytes, got={}", rest.len()));
+        }
         match rest.strip_prefix(':').map(str::parse) {
             Some(Ok(port)) if port > 0 => Ok(Address::new(host, port).encrypted(is_encrypted)),
             _ => text.parse(),
@@ -96,6 +99,8 @@ impl Address {
     }
 }
 
+/// The longest name in the DNS with its final dot, a port and a slash. Nodes store reported addresses in files of limited length.
+const AUTHORITY_LEN_MAX: usize = 254 + ":65535/".len();
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
 

@@ -494,7 +494,7 @@ impl<'a> Connection<'a> {
             }),
             Taken::Released => {
                 // The only node that took writes has stopped.
-                sources::remember(self.node, Sources::default());
+                sources::update(self.node, |_| Some(Sources::default()));
                 replication.released(TakeOverAnswer::Primary(HandOver::Done));
             }
             Taken::Nothing => {}

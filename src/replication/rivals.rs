@@ -8,7 +8,7 @@ use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    failover::AGAIN,
+    failover::{AGAIN, WAITS_FOR_PRIMARY},
     peer::{
         NoReply::{Lost, NotReady, Refused},
         Peer,
@@ -47,9 +47,9 @@ pub(super) async fn judge(
     });
     let Sources { nodes, mut siblings, .. } = sources.unwrap_or_default();
     siblings.extend(listed);
-    // A node that has not answered the handover may still run, and reject this node or have been promoted itself.
-    let ask_followed =
-        (outcome == HandOver::NoAnswer).then(|| timeout(FOLLOWED_WITHIN, ask(node, followed, Kind::Sibling)));
+    // A node that has not answered the handover may still run, and reject this node or take writes that this node lacks.
+    let ask_followed = (outcome == HandOver::NoAnswer)
+        .then(|| timeout(FOLLOWED_WITHIN, ask(node, followed, Kind::Followed)));
     let (of_sources, of_siblings, of_followed) = tokio::join!(
         ask_all(node, &nodes, Kind::Source, key),
         ask_all(node, &siblings, Kind::Sibling, key),
@@ -95,6 +95,7 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infall
 /// The relation of the asked node to this read replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
+    Followed,
     Source,
     Sibling,
 }
@@ -108,7 +109,7 @@ async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerK
 /// The objection of another node to a promotion of this one, if it has one.
 async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
     let address = other.address().clone();
-    // Only a running promotion announces itself. A promoted node that did so for good could block the failover of an independent copy.
+    // A promoted node only watches. As a sibling of an independent copy, it would block the failover of that copy.
     let answer = match node.role() {
         Role::Replica => other.probe_as_candidate(node).await,
         _ => other.probe().await,
@@ -120,15 +121,20 @@ async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
         }
         Ok((status, _)) if !status.members.is_empty() => return Some(TakeOverAnswer::Member(address)),
         Ok((status, _)) if status.is_primary() => {
-            // A sibling that became a primary without a promotion is an independent copy, such as a restored backup.
-            return (kind == Kind::Source || status.was_promoted)
-                .then_some(TakeOverAnswer::OtherPrimary(address));
+            return match kind {
+                Kind::Followed => Some(TakeOverAnswer::Primary(HandOver::Refused)),
+                // A sibling that became a primary without a promotion is an independent copy, such as a restored backup.
+                Kind::Sibling if !status.was_promoted => None,
+                Kind::Source | Kind::Sibling => Some(TakeOverAnswer::OtherPrimary(address)),
+            };
         }
         // A replica stops naming its primary before it asks the others. So of two promotions at once, at least one sees the other.
         Ok((Status { primary: None, .. }, _)) => format!("{address} is being promoted too"),
         Err(rejection @ Refused(_)) => rejection.to_string(),
-        // A sibling is expected to run.
-        _ if kind == Kind::Sibling => return None,
+        // A sibling that is starting may have been promoted, unless it has no data.
+        Err(NotReady(why)) if kind == Kind::Sibling && !why.contains(WAITS_FOR_PRIMARY) => why,
+        // A sibling is expected to run, and the old primary asks its replicas at the end of its startup.
+        _ if kind != Kind::Source => return None,
         Ok((Status { primary: Some(primary), .. }, _)) => format!("{address} follows {primary}"),
         Err(NotReady(why)) => why,
         Err(Lost(_)) => return None,

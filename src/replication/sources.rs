@@ -58,12 +58,12 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
             nodes.push(address);
         }
     }
-    remember(node, Sources { nodes, are_members, ..node.topology().sources().unwrap_or_default() });
+    update(node, |known| Some(Sources { nodes, are_members, ..known.unwrap_or_default() }));
 }
 
-/// Records the sources. A replica that cannot store them goes on following.
-pub(super) fn remember(node: &Node, sources: Sources) {
-    if let Err(error) = node.topology().remember_sources(sources) {
+/// Changes the sources, unless `change` returns `None`. A replica that cannot store them goes on following.
+pub(super) fn update(node: &Node, change: impl FnOnce(Option<Sources>) -> Option<Sources>) {
+    if let Err(error) = node.topology().update_sources(change) {
         tracing::warn!("after a restart, this replica may not know which nodes take its writes: {error}");
     }
 }
@@ -72,6 +72,7 @@ pub(super) fn remember(node: &Node, sources: Sources) {
 pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
     node.replication().set_follows_itself(false);
     loop {
+        let earlier = node.topology().sources().unwrap_or_default().siblings;
         if !node.is_member()
             && let Ok((status, extras)) = status_of(followed, key).await
         {
@@ -85,7 +86,7 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
                 {
                     note_third_node(node, followed, position.lsn.term(), third);
                 }
-                survey.remember(node);
+                survey.remember(node, &earlier);
             }
         }
         sleep(REFRESH_EVERY).await;
@@ -103,8 +104,8 @@ struct Survey {
     found: Vec<Address>,
     /// A node has not named its read replicas, so a sibling that was not found may still run.
     is_partial: bool,
-    /// As [`Sources::has_unverified`].
-    has_unverified: bool,
+    /// Why a sibling could not be verified: see [`Sources::has_unverified`].
+    unverified: Option<String>,
     /// This node has answered at the address of a source.
     is_own_source: bool,
     /// The addresses under which other nodes would list this node.
@@ -139,9 +140,10 @@ impl Survey {
                     }
                     // This node's certificate need not cover its listed address.
                     Err(Refused(_)) if survey.own.contains(at) => {}
-                    Err(Refused(_)) if !sources.contains(at) => {
+                    Err(rejection @ Refused(_)) if !sources.contains(at) => {
                         survey.found.push(at.clone());
-                        survey.has_unverified = true;
+                        survey.unverified = Some(rejection.to_string());
+                        survey.is_partial = true;
                     }
                     Err(_) => survey.is_partial = true,
                 }
@@ -158,13 +160,22 @@ impl Survey {
         extras.replicas.iter().filter_map(seen_from_here).collect()
     }
 
-    fn remember(self, node: &Node) {
-        let Some(mut sources) = node.topology().sources() else { return };
-        sources.has_unverified = self.has_unverified || self.is_partial && sources.has_unverified;
-        sources.siblings.retain(|known| self.is_partial && !self.found.contains(known));
-        sources.siblings.splice(..0, self.found.into_iter().filter(|at| !sources.nodes.contains(at)));
-        sources.siblings.truncate(NODES_MAX);
-        remember(node, sources);
+    /// Forgets only siblings that were known `earlier` than this survey: a candidate may have announced itself since.
+    fn remember(self, node: &Node, earlier: &[Address]) {
+        update(node, |known| {
+            let mut sources = known?;
+            if let Some(why) = self.unverified.as_ref().filter(|_| !sources.has_unverified) {
+                tracing::warn!(
+                    "a promotion of this replica needs --force, because it cannot verify another read replica: {why}"
+                );
+            }
+            sources.has_unverified = self.unverified.is_some() || self.is_partial && sources.has_unverified;
+            let may_run = |at: &Address| self.is_partial || !earlier.contains(at);
+            sources.siblings.retain(|at| may_run(at) && !self.found.contains(at));
+            sources.siblings.splice(..0, self.found.into_iter().filter(|at| !sources.nodes.contains(at)));
+            sources.siblings.truncate(NODES_MAX);
+            Some(sources)
+        });
     }
 }
 
@@ -183,15 +194,16 @@ pub(crate) async fn note_candidate(
     let Some(upstream) = node.upstream().filter(|_| is_sibling && !node.is_member()) else { return Ok(()) };
     let node = node.clone();
     run_blocking(move || {
-        if node.config().format_version() < FORMAT_OPERATIONS {
+        if node.config().format_version() < FORMAT_OPERATIONS || node.topology().sources().is_none() {
             note_third_node(&node, &upstream.primary, node.stats().appended.term(), &candidate);
         }
-        if let Some(mut sources) = node.topology().sources() {
-            sources.siblings.retain(|known| *known != candidate);
+        update(&node, |known| {
+            let mut sources = known?;
+            sources.siblings.retain(|at| *at != candidate);
             sources.siblings.insert(0, candidate);
             sources.siblings.truncate(NODES_MAX);
-            remember(&node, sources);
-        }
+            Some(sources)
+        });
         Ok(())
     })
     .await

@@ -219,6 +219,66 @@ fn a_replica_that_its_primary_rejects_is_not_promoted_without_force() {
 }
 
 #[test]
+fn a_replica_that_refuses_the_limit_of_its_primary_is_promoted_only_while_that_is_down() {
+    let mut primary = Node::start(&["--max-memory=16MiB"]);
+    primary.put("before", b"1");
+    let replica = primary.start_replica(&["--max-memory=16MiB"]);
+    replica.insist("GET", "/v1/keys/before", b"");
+    primary.set_flags(&["--max-memory=32MiB"]).restart();
+    replica.says("this replica does not follow");
+    for line in ["promote", "promote --force"] {
+        replica.run(line).is(2, &["takes writes", "stop that server first"]);
+    }
+    primary.put("after", b"1");
+    primary.kill();
+    replica.run("promote").is(0, &[]);
+}
+
+#[test]
+fn a_replica_needs_force_while_its_promoted_sibling_is_starting() {
+    budget::reserve(4);
+    let mut primary = Node::start(&[]);
+    let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
+    primary.kill();
+    first.run("promote").is(0, &[]);
+    // The startup of `first` waits 20 s for the answers of a frozen replica.
+    let frozen = replica_of(&first);
+    frozen.signal("STOP");
+    first.kill();
+    first.spawn();
+    eventually(|| first.ask("GET", "/livez", &[], b"").is_ok());
+    second.run("promote").is(2, &["is running", "promote --force"]);
+}
+
+#[test]
+fn a_sibling_without_data_that_waits_for_its_primary_does_not_object_to_a_promotion() {
+    let mut primary = Node::start(&[]);
+    let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&second, &first));
+    primary.kill();
+    first.kill();
+    first.lose_disk();
+    first.spawn();
+    first.says("waiting for the primary");
+    second.run("promote").is(0, &[]);
+}
+
+#[test]
+fn a_replica_warns_of_an_unverifiable_sibling_and_keeps_the_nodes_that_may_follow_that() {
+    budget::reserve(4);
+    let primary = Site::with(Security::TlsAndKeys).start("primary", &[]);
+    let replica = replica_of(&primary);
+    let unverifiable = unverifiable_replica_of(&primary, "unverifiable");
+    eventually(|| has_stored(&replica, &unverifiable));
+    let status = replica.json("/v1/log/status");
+    replica.json(&format!("/v1/log/status?candidate=:1&data_set={}", status["data_set"].as_str().unwrap()));
+    let sign_of_a_survey = replica_of(&primary);
+    eventually(|| has_stored(&replica, &sign_of_a_survey));
+    assert!(role_file(&replica).contains(":1\""));
+    assert_eq!(replica.output().matches("a promotion of this replica needs --force").count(), 1);
+}
+
+#[test]
 fn a_replica_whose_sibling_has_an_unverifiable_certificate_needs_force() {
     let mut primary = Site::with(Security::TlsAndKeys).start("primary", &[]);
     let [first, mut second] = ["first", "second"].map(|name| unverifiable_replica_of(&primary, name));
@@ -306,6 +366,35 @@ fn a_read_replica_stores_another_candidate_with_its_data_until_its_next_survey()
     // A candidate that has not become a primary must not burden later promotions.
     primary.serve();
     eventually(|| !role_file(&replica).contains(":1\""));
+}
+
+#[test]
+fn an_overlong_address_of_a_candidate_is_refused_and_the_replica_restarts() {
+    let mut primary = Node::start(&[]);
+    let mut replica = replica_of(&primary);
+    eventually(|| role_file(&replica).contains("sources"));
+    primary.kill();
+    let (host, status) = ("a".repeat(17_000), replica.json("/v1/log/status"));
+    let path = format!("/v1/log/status?candidate={host}:1&data_set={}", status["data_set"].as_str().unwrap());
+    let status = replica.request("GET", &path, b"").status;
+    replica.restart();
+    assert_eq!(status, 400);
+}
+
+#[test]
+fn a_replica_that_has_stored_no_sources_yet_is_not_promoted_beside_a_candidate() {
+    let mut primary = Node::start(&[]);
+    let [mut old, young] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&young, &old));
+    primary.kill();
+    // As after a restart just after the upgrade to format version 4.
+    old.kill();
+    let mut role: serde_json::Value = serde_json::from_str(&role_file(&old)).unwrap();
+    role.as_object_mut().unwrap().remove("sources");
+    fs::write(old.data_dir.join("ROLE"), role.to_string()).unwrap();
+    old.serve();
+    young.run("promote").is(0, &[]);
+    old.run("promote --force").is(2, &["takes writes for this data"]);
 }
 
 #[test]

@@ -183,9 +183,12 @@ fn save(decision: &Decision, sources: &StoredSources, vfs: &dyn Vfs, data_dir: &
         sources: &'a StoredSources,
     }
     let save = || {
+        let text = serde_json::to_string(&Both { decision, sources })? + "\n";
+        if text.len() as u64 > FILE_LEN_MAX {
+            return Err(std::io::Error::other(format!("its addresses exceed {FILE_LEN_MAX} bytes")));
+        }
         let mut file = NewFile::create(vfs, data_dir, ROLE_FILE, "ROLE.tmp")?;
-        serde_json::to_writer(&mut file, &Both { decision, sources })?;
-        file.write_all(b"\n")?;
+        file.write_all(text.as_bytes())?;
         file.publish()
     };
     let failed =

@@ -61,23 +61,28 @@ impl Topology {
 
     /// Keeps the followed node among the sources until `next` has named its own. `next` may be dead, as that of an outdated flag.
     pub(super) fn keep_followed_as_source(&self, next: &Address) -> Result<()> {
-        let Some(mut sources) = self.sources().filter(|sources| !sources.are_members) else { return Ok(()) };
         let followed = Decision::load(&*self.storage.vfs, self.storage.data_dir())?.follows;
-        let Some(followed) = followed.filter(|at| at != next && !sources.nodes.contains(at)) else {
-            return Ok(());
-        };
-        sources.nodes.insert(0, followed);
-        self.remember_sources(sources)
+        self.update_sources(|known| {
+            let mut sources = known.filter(|sources| !sources.are_members)?;
+            let followed = followed.filter(|at| at != next && !sources.nodes.contains(at))?;
+            sources.nodes.insert(0, followed);
+            Some(sources)
+        })
     }
 
-    /// Records the sources and siblings that other nodes have just named.
+    /// Replaces the known sources with the result of `change`, unless that is `None`. Concurrent updates take turns.
     ///
     /// # Errors
     /// `Io`: they are known only until a restart.
-    pub(crate) fn remember_sources(&self, mut sources: Sources) -> Result<()> {
+    pub(crate) fn update_sources(
+        &self,
+        change: impl FnOnce(Option<Sources>) -> Option<Sources>,
+    ) -> Result<()> {
         if self.log.is_member() {
             return Ok(());
         }
+        let _turn = self.deciding.lock();
+        let Some(mut sources) = change(self.sources()) else { return Ok(()) };
         *self.sources.lock() = Some(sources.clone());
         if self.storage.engine.format_version() < FORMAT_OPERATIONS || self.storage.is_memory_only() {
             return Ok(());
@@ -86,7 +91,6 @@ impl Topology {
         sources.nodes.truncate(REPLICAS_MAX);
         sources.siblings.truncate(REPLICAS_MAX);
         let stored = StoredSources { sources: Some(sources) };
-        let _turn = self.deciding.lock();
         let (vfs, dir) = (&*self.storage.vfs, self.storage.data_dir());
         if stored == StoredSources::load(vfs, dir) {
             return Ok(());
