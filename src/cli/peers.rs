@@ -22,7 +22,7 @@ use crate::{
         role::{Decision, origin::Origin},
     },
     replication::{
-        failover::{self, History, WAITS_FOR_PRIMARY, is_same},
+        failover::{self, ASKS_REPLICAS, History, WAITS_FOR_PRIMARY, is_same},
         follower::{Limits, Status, last_in_common},
         link,
         peer::Peer,
@@ -155,7 +155,7 @@ pub(super) fn opening(
         _ => match decision.primary(flag) {
             Some(primary) => primary,
             None => {
-                let successor = find_successor(settings, http, &components.vfs, key.as_ref())?;
+                let successor = find_successor(settings, http, &components.vfs, key.as_ref(), loading)?;
                 return Ok(successor.map_or(Opening::Primary, |successor| Opening::Replica(successor, None)));
             }
         },
@@ -189,7 +189,11 @@ pub(super) fn find_successor(
     http: &TcpListener,
     vfs: &Arc<dyn Vfs>,
     key: Option<&PeerKey>,
+    loading: &Loading,
 ) -> Result<Option<Address>> {
+    if !Decision::load(&**vfs, &settings.engine.data_dir)?.replicas.is_empty() {
+        loading.set(ASKS_REPLICAS.to_owned());
+    }
     // Others may know this node by the address that it announces.
     let announced = settings.peers.advertise.as_ref().map(Address::authority);
     let is_own = |address: &Address| is_own(address, http) || announced == Some(address.authority());

@@ -62,7 +62,7 @@ use crate::{
         driver::{Driver, Options, Start},
         healing::open_checked,
     },
-    replication::{link, messages},
+    replication::{failover::ASKS_REPLICAS, link, messages},
     resp::{self, EarlyClient, LoadState, RedisConf},
     settings::Config,
 };
@@ -159,7 +159,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     if can_be_replaced
         && node.uptime() > LONG_START
         && let Some(successor) =
-            peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref())?
+            peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), &loading)?
     {
         node.hand_over(successor)?;
     }
@@ -544,7 +544,10 @@ fn open(
             notify::loading(&shown);
             tracing::info!("recovering: {shown}");
         }
-        loading.set(shown);
+        // Replicas may be promoted without force only once it is certain that this node asks them again.
+        if now.saturating_sub(start) > 2 * LONG_START || loading.progress() != ASKS_REPLICAS {
+            loading.set(shown);
+        }
     };
     let must_fit = !config.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
     let options = OpenOptions::default()

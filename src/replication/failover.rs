@@ -39,6 +39,10 @@ pub(super) const AGAIN: Duration = Duration::from_secs(2);
 const GONE_AFTER: Duration = Duration::from_secs(1);
 /// How long the start of a primary waits for a replica that is starting too, as after a power failure.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
+/// How long the start of a primary waits for a replica that is being promoted, which itself waits for silent nodes.
+const PROMOTED_WITHIN: Duration = Duration::from_secs(20);
+/// The progress of a primary that may not ask its replicas again before it takes writes, so that it could miss a promotion.
+pub(crate) const ASKS_REPLICAS: &str = "checks whether a read replica was promoted";
 /// The progress of a replica that waits for its primary. It has no data that could be newer.
 pub const WAITS_FOR_PRIMARY: &str = "waits for its primary";
 /// Pause before a replica is asked again.
@@ -176,6 +180,7 @@ async fn ask(replica: Address, key: Option<PeerKey>) -> Option<(Address, Status)
     let begun = Instant::now();
     loop {
         let patience = match peer.status().await {
+            Ok(status) if status.is_being_promoted() => PROMOTED_WITHIN,
             Ok(status) => return Some((replica, status)),
             Err(NotReady(why)) if why.contains(WAITS_FOR_PRIMARY) => return None,
             Err(NotReady(_)) => STARTS_WITHIN,

@@ -273,6 +273,8 @@ impl<'a> Connection<'a> {
             if self.takes_over() && !can_hand_over {
                 let answer = rivals::judge(self.node, &self.peer, self.key.as_ref(), outcome).await;
                 self.node.replication().released(answer);
+                // After a refusal, the next promotion has all its retries.
+                connections_lost = 0;
             }
             if !pause.is_zero() {
                 tokio::select! {

@@ -1,6 +1,6 @@
 //! Looks for another node that takes writes for the same data: before the promotion of a read replica, and after it.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{convert::Infallible, future::pending};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::Role;
@@ -8,7 +8,7 @@ use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    failover::{AGAIN, WAITS_FOR_PRIMARY},
+    failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY},
     peer::{
         NoReply::{Lost, NotReady, Refused},
         Peer,
@@ -21,9 +21,6 @@ use crate::node::{
     replication::{HandOver, TakeOverAnswer},
     role::sources::Sources,
 };
-
-/// How long a promotion waits for the followed node, which has already failed to hand over.
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The answer to a promotion without a handover: the strongest reason to expect two primaries, or else `outcome`.
 pub(super) async fn judge(
@@ -48,8 +45,8 @@ pub(super) async fn judge(
     let Sources { nodes, mut siblings, .. } = sources.unwrap_or_default();
     siblings.extend(listed);
     // A node that has not answered the handover may still run, and reject this node or take writes that this node lacks.
-    let ask_followed = (outcome == HandOver::NoAnswer)
-        .then(|| timeout(FOLLOWED_WITHIN, ask(node, followed, Kind::Followed)));
+    let ask_followed =
+        (outcome == HandOver::NoAnswer).then(|| timeout(ANSWERS_WITHIN, ask(node, followed, Kind::Followed)));
     let (of_sources, of_siblings, of_followed) = tokio::join!(
         ask_all(node, &nodes, Kind::Source, key),
         ask_all(node, &siblings, Kind::Sibling, key),
@@ -109,7 +106,7 @@ async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerK
 /// The objection of another node to a promotion of this one, if it has one.
 async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
     let address = other.address().clone();
-    // A promoted node only watches. As a sibling of an independent copy, it would block the failover of that copy.
+    // A promoted node does not announce itself: as a sibling of an independent copy, it would block the failover of that copy.
     let answer = match node.role() {
         Role::Replica => other.probe_as_candidate(node).await,
         _ => other.probe().await,
@@ -133,7 +130,8 @@ async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
         Err(rejection @ Refused(_)) => rejection.to_string(),
         // A sibling that is starting may have been promoted, unless it has no data.
         Err(NotReady(why)) if kind == Kind::Sibling && !why.contains(WAITS_FOR_PRIMARY) => why,
-        // A sibling is expected to run, and the old primary asks its replicas at the end of its startup.
+        Err(NotReady(why)) if why.contains(ASKS_REPLICAS) => why,
+        // A sibling is expected to run, and an old primary that is still loading will ask its replicas.
         _ if kind != Kind::Source => return None,
         Ok((Status { primary: Some(primary), .. }, _)) => format!("{address} follows {primary}"),
         Err(NotReady(why)) => why,

@@ -194,6 +194,7 @@ pub(crate) async fn note_candidate(
     let Some(upstream) = node.upstream().filter(|_| is_sibling && !node.is_member()) else { return Ok(()) };
     let node = node.clone();
     run_blocking(move || {
+        // The sources are unknown after a restart that follows the upgrade to format version 4 at once.
         if node.config().format_version() < FORMAT_OPERATIONS || node.topology().sources().is_none() {
             note_third_node(&node, &upstream.primary, node.stats().appended.term(), &candidate);
         }
@@ -209,7 +210,7 @@ pub(crate) async fn note_candidate(
     .await
 }
 
-/// Older formats store no sources. One further node in the list of replicas shows after a restart that some were forgotten.
+/// Without stored sources, as in older formats, one further node in the list of replicas shows that this is no plain pair.
 fn note_third_node(node: &Node, followed: &Address, term: u64, third: &Address) {
     // A later term shows that by itself. Its nodes may also be members, which a promoted node must not follow at its startup.
     if term == 0

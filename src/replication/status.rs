@@ -97,6 +97,11 @@ impl Status {
         self.role == role_name(Role::Primary)
     }
 
+    /// Whether the node is a read replica that names no primary, because it takes over.
+    pub(crate) fn is_being_promoted(&self) -> bool {
+        !self.is_primary() && self.primary.is_none() && self.members.is_empty()
+    }
+
     /// The data set of the node.
     ///
     /// # Errors

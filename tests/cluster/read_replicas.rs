@@ -1,6 +1,6 @@
 //! Read replicas of a set or in a chain: none is promoted beside a node that takes writes.
 
-use std::{fs, thread};
+use std::{fs, net::TcpListener, thread};
 
 use super::members::start_spare;
 use crate::support::{
@@ -41,6 +41,14 @@ fn promote_at_once(first: &Node, second: &Node) -> [u16; 2] {
 
 fn has_stored(replica: &Node, other: &Node) -> bool {
     role_file(replica).contains(&format!(":{}\"", other.http.port()))
+}
+
+/// Sends the announcement of a sibling at `address`.
+fn announce(replica: &Node, address: &str) -> u16 {
+    let status = replica.json("/v1/log/status");
+    let path =
+        format!("/v1/log/status?candidate={address}&data_set={}", status["data_set"].as_str().unwrap());
+    replica.request("GET", &path, b"").status
 }
 
 /// A read replica with a self-signed certificate. No node accepts it, not even the replica, as if it lacked the IP address.
@@ -241,13 +249,46 @@ fn a_replica_needs_force_while_its_promoted_sibling_is_starting() {
     let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
     primary.kill();
     first.run("promote").is(0, &[]);
-    // The startup of `first` waits 20 s for the answers of a frozen replica.
+    // The startup of `first` waits 10 s for the answer of a frozen replica.
     let frozen = replica_of(&first);
     frozen.signal("STOP");
     first.kill();
     first.spawn();
     eventually(|| first.ask("GET", "/livez", &[], b"").is_ok());
     second.run("promote").is(2, &["is running", "promote --force"]);
+}
+
+#[test]
+fn a_replica_needs_force_while_its_starting_primary_may_have_asked_it_already() {
+    let mut primary = Node::start(&[]);
+    let [replica, mut gone] = [(); 2].map(|()| replica_of(&primary));
+    primary.kill();
+    gone.kill();
+    // The startup waits 10 s for a silent replica.
+    let silent = TcpListener::bind(gone.http).unwrap();
+    primary.spawn();
+    let request = silent.accept().unwrap();
+    replica.run("promote").is(2, &["is running", "promote --force"]);
+    drop((silent, request));
+    primary.wait_serving();
+    replica.insist("POST", "/v1/promote", b"");
+}
+
+#[test]
+fn a_primary_that_starts_during_the_promotion_of_its_replica_waits_for_the_result() {
+    let mut primary = Node::start(&[]);
+    let replica = replica_of(&primary);
+    primary.kill();
+    // The promotion waits 5 s for a silent sibling.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    replica.says("cannot reach");
+    assert_eq!(announce(&replica, &silent.local_addr().unwrap().to_string()), 200);
+    let at = replica.at;
+    let promotion = thread::spawn(move || at.request("POST", "/v1/promote", b"").status);
+    eventually(|| replica.json("/v1/log/status")["primary"].is_null() || promotion.is_finished());
+    primary.serve();
+    let role = primary.info("role");
+    assert_ne!((promotion.join().unwrap(), &*role), (200, "master"));
 }
 
 #[test]
@@ -270,8 +311,7 @@ fn a_replica_warns_of_an_unverifiable_sibling_and_keeps_the_nodes_that_may_follo
     let replica = replica_of(&primary);
     let unverifiable = unverifiable_replica_of(&primary, "unverifiable");
     eventually(|| has_stored(&replica, &unverifiable));
-    let status = replica.json("/v1/log/status");
-    replica.json(&format!("/v1/log/status?candidate=:1&data_set={}", status["data_set"].as_str().unwrap()));
+    assert_eq!(announce(&replica, ":1"), 200);
     let sign_of_a_survey = replica_of(&primary);
     eventually(|| has_stored(&replica, &sign_of_a_survey));
     assert!(role_file(&replica).contains(":1\""));
@@ -374,9 +414,7 @@ fn an_overlong_address_of_a_candidate_is_refused_and_the_replica_restarts() {
     let mut replica = replica_of(&primary);
     eventually(|| role_file(&replica).contains("sources"));
     primary.kill();
-    let (host, status) = ("a".repeat(17_000), replica.json("/v1/log/status"));
-    let path = format!("/v1/log/status?candidate={host}:1&data_set={}", status["data_set"].as_str().unwrap());
-    let status = replica.request("GET", &path, b"").status;
+    let status = announce(&replica, &format!("{}:1", "a".repeat(17_000)));
     replica.restart();
     assert_eq!(status, 400);
 }

@@ -48,8 +48,8 @@ pub struct Decision {
     /// The old primary knows of the promotion, and takes no more writes.
     #[serde(default)]
     pub left_knows: bool,
-    /// The nodes that have followed this one, the latest last. One of them may be promoted while this node is down. Before format
-    /// version 4, a read replica that is not part of a plain pair also lists one further node with its data.
+    /// The nodes that have followed this one, the latest last. One of them may be promoted while this node is down. Without
+    /// stored sources, a read replica that is not part of a plain pair also lists one further node with its data.
     #[serde(default)]
     pub replicas: Vec<Address>,
     /// Set if this directory is a member of a replica set, or will become one.
