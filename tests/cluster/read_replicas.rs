@@ -521,6 +521,24 @@ fn a_replica_is_not_promoted_while_the_promotion_of_its_sibling_runs() {
 }
 
 #[test]
+fn a_primary_hands_over_to_only_one_of_two_replicas_that_ask_at_once() {
+    for _ in 0..5 {
+        let primary = Node::start(&[]);
+        let replicas = [(); 2].map(|()| replica_of(&primary));
+        // Both requests wait in the sockets of the frozen primary.
+        primary.signal("STOP");
+        let promotions = [replicas[0].at, replicas[1].at]
+            .map(|at| thread::spawn(move || at.request("POST", "/v1/promote", b"").status));
+        for (replica, promotion) in replicas.iter().zip(&promotions) {
+            eventually(|| replica.json("/v1/log/status")["primary"].is_null() || promotion.is_finished());
+        }
+        primary.signal("CONT");
+        let statuses = promotions.map(|promotion| promotion.join().unwrap());
+        assert!(statuses.contains(&400), "{statuses:?}");
+    }
+}
+
+#[test]
 fn health_warns_on_both_sides_when_a_replica_was_promoted_while_its_promoted_sibling_was_down() {
     let mut primary = Node::start(&[]);
     let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));

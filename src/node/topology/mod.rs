@@ -38,8 +38,10 @@ pub(crate) struct Topology {
     sizing: Mutex<Option<(Duration, Sizing)>>,
     /// The sources of this read replica, as stored or as last named.
     sources: Mutex<Option<Sources>>,
-    /// Held during a promotion.
+    /// Held during a promotion or a handover.
     promotion: tokio::sync::Mutex<()>,
+    /// Makes a handover wait for another one, whereas a promotion refuses it.
+    handing_over: Mutex<()>,
     /// Held while the file `ROLE` is changed.
     deciding: Mutex<()>,
 }
@@ -58,6 +60,7 @@ impl Topology {
             sizing: Default::default(),
             sources: Mutex::new(role::sources::stored(&*config.storage.vfs, config.storage.data_dir())),
             promotion: Default::default(),
+            handing_over: Default::default(),
             deciding: Default::default(),
         })
     }

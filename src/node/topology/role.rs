@@ -322,15 +322,17 @@ impl Topology {
     /// Stops taking writes and follows `successor`.
     pub fn hand_over(&self, successor: Address) -> Result<Position> {
         self.refuse_fixed_role()?;
+        // Otherwise two replicas could both find this node to be the primary, and both would be promoted.
+        let _only_one = self.handing_over.lock();
+        // Otherwise two nodes that follow each other would each hand over to the other.
+        let _turn =
+            self.promotion.try_lock().map_err(|_| Error::invalid("this node is being promoted too"))?;
         if self.log.role() == Role::Replica {
             let followed = self.log.upstream().map(|upstream| upstream.primary);
             // If the two follow each other, this node may know its successor by a host name.
             if !followed.is_some_and(|followed| is_same(&followed, &successor)) {
                 return Err(Error::invalid("this node is a replica of another node, so it cannot hand over"));
             }
-            // Otherwise each of the two would hand over to the other, and both would be promoted.
-            let _turn =
-                self.promotion.try_lock().map_err(|_| Error::invalid("this node is being promoted too"))?;
             // Neither of the two takes writes, so this position is final.
             return self.storage.engine.position().wait().map_err(Error::from_engine);
         }

@@ -82,7 +82,7 @@ impl Topology {
                 )
             }
             (TakeOverAnswer::Primary(HandOver::Refused), _) => format!(
-                "{primary} takes writes, and this node cannot take over from it: see /health and the logs of both. To \
+                "{primary} takes writes, and this node could not take over from it: retry, or see /health and the logs of both. To \
                  promote this node without the latest data of that server, stop that server first"
             ),
             (TakeOverAnswer::Unsure(why), _) if !is_forced => {
