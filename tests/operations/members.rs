@@ -156,6 +156,27 @@ fn cluster_replace_survives_the_death_of_the_primary_that_it_has_asked() {
 }
 
 #[test]
+fn at_format_3_cluster_replace_finishes_in_a_set_of_four_after_the_next_primary_has_added_the_new_node() {
+    budget::reserve(5);
+    let mut set = Cluster::of(&[4], &["--format-version=3", "--compress=none"]);
+    let (primary, value) = (set.primary(), noise(1, 1 << 20));
+    Book::filled(set[primary].at, (0..20).map(|n| (format!("long{n}"), &value)));
+    let [old, other] = [1, 2].map(|after| (primary + after) % 4);
+    let (new, site) = (start_spare(&mut set), set.site.clone());
+    let replace = format!("cluster replace node{old} {} --url {}", set[new].url(), set[other].url());
+    let mut tool = Process::start(&mut site.tool(&replace));
+    freeze_in_copy(&set, new);
+    tool.signal("STOP");
+    set[primary].restart();
+    set[new].signal("CONT");
+    expect_all_but(&set, &[]);
+    tool.signal("CONT");
+    tool.end().is(0, &["has replaced"]);
+    set[old].kill();
+    expect_all_but(&set, &[old]);
+}
+
+#[test]
 fn a_replaced_member_can_be_added_again_with_its_data() {
     budget::reserve(4);
     let mut set = Cluster::set(&[]);

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::{ConfigStore, upgrade::FORMAT_OPERATIONS};
 use crate::node::{blocking::run_blocking, error::Result};
 
+/// Why a member cannot replace another one. `cluster replace` recognises it, also in the replies of earlier releases.
+pub(crate) const IS_MEMBER: &str = "is in the set already, so it cannot replace a node";
+
 /// The plan of a set for one new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

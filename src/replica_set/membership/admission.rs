@@ -14,7 +14,7 @@ use super::{
 use crate::{
     node::{
         error::{Error, Result},
-        joins::Join,
+        joins::{IS_MEMBER, Join},
         operations::UNDO_AFTER,
         role::Member,
     },
@@ -200,8 +200,8 @@ impl PeerHandlers {
             && (left < VOTERS_MIN || replaces != Replaces::Itself && left.is_multiple_of(2));
         let loses_vote = self.consensus.is_remote(id) && left < voters.len();
         if old.contains(&id) || voters.contains(&id) && shrinks || loses_vote {
-            let what = "is in the set already, so it cannot replace a node: start a new one with an empty directory, or run `cluster remove`";
-            return Err(Error::invalid(format!("{http} {what}, name={}", members[&id].name)));
+            let remedy = "start a new one with an empty directory, or run `cluster remove` for the old one";
+            return Err(Error::invalid(format!("{http} {IS_MEMBER}: {remedy}, name={}", members[&id].name)));
         }
         if old.contains(&self.consensus.id()) {
             return Err(Error::invalid(format!("{} {IS_PRIMARY}", members[&self.consensus.id()].name)));

@@ -13,7 +13,7 @@ use super::{
     on_settled_set, run_with, seeds,
 };
 use crate::{
-    node::{error::Result, operations::UNDO_AFTER, role, upgrade::FORMAT_OPERATIONS},
+    node::{error::Result, joins::IS_MEMBER, operations::UNDO_AFTER, role, upgrade::FORMAT_OPERATIONS},
     replica_set::{driver::Start, membership::bootstrap::Hello},
 };
 
@@ -185,7 +185,15 @@ impl Set {
             match set.leader() {
                 Some(primary) if primary == old => set.hand_over(),
                 Some(_) => {
-                    tracing::info!("the command is repeated: {:?}", set.reply(set.ask(change, old, new)))
+                    let reply = set.reply(set.ask(change, old, new));
+                    tracing::info!("the command is repeated: {reply:?}");
+                    // A primary lets a member replace another one only if that leaves an odd number of voters.
+                    if after.len().is_multiple_of(2) && reply.is_err_and(|why| why.contains(IS_MEMBER)) {
+                        tracing::info!(
+                            "the old member is removed: {:?}",
+                            set.reply(set.ask(Remove, old, new))
+                        );
+                    }
                 }
                 None => {}
             }
