@@ -117,6 +117,10 @@ impl Consensus {
             return Ok(());
         }
         self.finish_change().await?;
+        // A member can be elected until it knows that its demotion is committed. Every change of the voters needs the leader's vote.
+        if self.members().contains_key(&self.id()) && !self.voters().contains(&self.id()) {
+            self.change(ChangeMembers::AddVoterIds([self.id()].into())).await?;
+        }
         let is_due = |id: u64| {
             !held.contains(&id)
                 && !self.voters().contains(&id)

@@ -259,6 +259,18 @@ fn a_member_that_becomes_the_primary_while_it_is_replaced_hands_over_and_leaves(
     });
 }
 
+/// After a blackout, a member can be elected although it has just lost its vote. Then no other member could get one.
+#[test]
+fn a_primary_without_a_vote_gets_it_back() {
+    on_settled_set(12, |set| {
+        let (primary, member) = (set.leader().unwrap(), set.network.leaders().remove(0));
+        let consensus = &member.driver.inner().consensus;
+        set.network.courier.block_on(consensus.demote(id(primary))).unwrap();
+        set.network.courier.block_on(consensus.demote(id((primary + 1) % set.members.len()))).unwrap();
+        set.expect_all_but(&[]);
+    });
+}
+
 #[test]
 fn a_silent_newcomer_is_reported_and_dropped_and_can_be_added_again() {
     on_settled_set(7, |mut set| {
