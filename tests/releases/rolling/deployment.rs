@@ -24,8 +24,8 @@ use crate::support::{
 pub const SLOTS: u64 = 16_384;
 /// The timeout of a step that may copy all data.
 pub const PATIENCE: Duration = Duration::from_secs(300);
-/// With `BULK_LEN`, well above the 16 MiB of entries that a leader keeps for a follower.
-const BULK_WRITES_PER_SET: usize = 100;
+/// With `BULK_LEN`, well above the 40 MiB of entries that a leader keeps for a follower until it notices that one's death.
+const BULK_WRITES_PER_SET: usize = 200;
 const BULK_LEN: usize = 256 << 10;
 /// The default of `--election-timeout`.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
