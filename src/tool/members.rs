@@ -62,8 +62,8 @@ pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -
         }
         // Before format version 4, the next primary may have given the new node its vote beside that of the old one.
         let was_added = |new: &Address| {
-            voters(&set.status).symmetric_difference(&first_voters).eq([&new.to_string()])
-                && !first_voters.contains(&new.to_string())
+            let mut with_new = first_voters.clone();
+            with_new.insert(new.to_string()) && voters(&set.status) == with_new
         };
         if error.detail().contains(IS_MEMBER) && new.is_some_and(was_added) {
             new = None;
