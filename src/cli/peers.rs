@@ -22,7 +22,7 @@ use crate::{
         role::{Decision, origin::Origin},
     },
     replication::{
-        failover::{self, ASKS_REPLICAS, History, WAITS_FOR_PRIMARY, is_same},
+        failover::{History, Primary, WAITS_FOR_PRIMARY, is_same},
         follower::{Limits, Status, last_in_common},
         link,
         peer::Peer,
@@ -183,7 +183,7 @@ pub(super) fn opening(
     Ok(Opening::Replica(primary, Some(data_set)))
 }
 
-/// As [`failover::find_successor`], for the server with these settings.
+/// Searches for the successor of the server with these settings.
 pub(super) fn find_successor(
     settings: &ServerSettings,
     http: &TcpListener,
@@ -191,13 +191,10 @@ pub(super) fn find_successor(
     key: Option<&PeerKey>,
     loading: &Loading,
 ) -> Result<Option<Address>> {
-    if !Decision::load(&**vfs, &settings.engine.data_dir)?.replicas.is_empty() {
-        loading.set(ASKS_REPLICAS.to_owned());
-    }
     // Others may know this node by the address that it announces.
     let announced = settings.peers.advertise.as_ref().map(Address::authority);
     let is_own = |address: &Address| is_own(address, http) || announced == Some(address.authority());
-    failover::find_successor(vfs, &settings.engine.data_dir, key, is_own)
+    loading.search.find_successor(&Primary { vfs, data_dir: &settings.engine.data_dir, key, is_own: &is_own })
 }
 
 /// Moves the data to `lost/` if `after` is the last frame in common with the primary, and this node has later ones.

@@ -62,15 +62,13 @@ use crate::{
         driver::{Driver, Options, Start},
         healing::open_checked,
     },
-    replication::{failover::ASKS_REPLICAS, link, messages},
+    replication::{link, messages},
     resp::{self, EarlyClient, LoadState, RedisConf},
     settings::Config,
 };
 
 /// Time between two progress reports of a recovery, and before the first.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// After a longer start, a primary asks its replicas once more whether one of them was promoted.
-const LONG_START: Duration = Duration::from_secs(1);
 /// Programs that start a redis-server expect its first reply to work, so a short startup gives none before its end.
 const LOADING_AFTER: Duration = Duration::from_secs(3);
 /// How long a single node waits at startup until the users of its settings are stored.
@@ -130,6 +128,10 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         tls.as_ref(),
     )?;
     let names = peers::names(&settings.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
+    let notices = {
+        let (loading, names, key) = (loading.clone(), names.clone(), key.clone());
+        runtime.spawn(async move { loading.search.inform_old_primary(&names, key.as_ref()).await }.boxed())
+    };
     let startup = copies::Startup {
         settings,
         http: &listener,
@@ -153,16 +155,15 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
-    let can_be_replaced =
-        is_attached && seat.is_none() && settings.engine.fsync != Fsync::Off && node.role() == Role::Primary;
     // Meanwhile an operator may have promoted a replica, because this node did not answer.
-    if can_be_replaced
-        && node.uptime() > LONG_START
+    if is_attached
+        && loading.search.end_load()
         && let Some(successor) =
             peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), &loading)?
     {
         node.hand_over(successor)?;
     }
+    notices.abort();
     node.protect(operator_key.as_deref(), settings.access.insecure_no_auth);
     node.set_rate_limit(settings.access.rate_limit);
     node.access().set_protected_mode(config.is_protected);
@@ -544,10 +545,7 @@ fn open(
             notify::loading(&shown);
             tracing::info!("recovering: {shown}");
         }
-        // Replicas may be promoted without force only once it is certain that this node asks them again.
-        if now.saturating_sub(start) > 2 * LONG_START || loading.progress() != ASKS_REPLICAS {
-            loading.set(shown);
-        }
+        loading.set(shown);
     };
     let must_fit = !config.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
     let options = OpenOptions::default()

@@ -102,11 +102,21 @@ impl Peer {
         self.probe_at(STATUS).await
     }
 
-    /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a sibling.
+    /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a candidate.
     pub(super) async fn probe_as_candidate(&self, own: &Node) -> Result<(Status, Extras), NoReply> {
+        self.probe_as("candidate", own).await
+    }
+
+    /// As [`probe`](Self::probe), for an earlier node of the chain of `own`. That node then records `own` as a replica.
+    pub(super) async fn probe_as_replica(&self, own: &Node) -> Result<(Status, Extras), NoReply> {
+        self.probe_as("replica", own).await
+    }
+
+    async fn probe_as(&self, role: &str, own: &Node) -> Result<(Status, Extras), NoReply> {
         let data_set = own.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default();
-        let (address, run_id) = (&own.names().http, own.run_id());
-        self.probe_at(&format!("{STATUS}?candidate={address}&data_set={data_set}&run_id={run_id}")).await
+        let (address, run_id, term) = (&own.names().http, own.run_id(), own.stats().appended.term());
+        self.probe_at(&format!("{STATUS}?{role}={address}&data_set={data_set}&run_id={run_id}&term={term}"))
+            .await
     }
 
     async fn probe_at(&self, target: &str) -> Result<(Status, Extras), NoReply> {
@@ -263,7 +273,28 @@ impl Peer {
     /// # Errors
     /// [`NoReply`]; `Fork` if it has begun the same or a later term itself, `Other` if it has other data.
     pub async fn succeed(&self, names: &Names, of: DataSet, term: u64) -> Result<(), NoReply> {
-        let data_set = show_id(of.id);
+        self.succeed_by_id(names, of.id, term).await
+    }
+
+    /// The [`Status`] of the old primary. While that is starting, it takes this request as a [`Notice`](super::failover::Notice).
+    pub(super) async fn status_as_successor(
+        &self,
+        names: &Names,
+        data_set: [u8; 16],
+        term: u64,
+    ) -> Result<Status, NoReply> {
+        let target = format!("{STATUS}?successor={}&data_set={}&term={term}", names.http, show_id(data_set));
+        self.read_status::<Extras>(self.ask(&target, &[]).await?).await.map(|(status, _)| status)
+    }
+
+    /// As [`succeed`](Self::succeed), with only the id of the data set.
+    pub(super) async fn succeed_by_id(
+        &self,
+        names: &Names,
+        data_set: [u8; 16],
+        term: u64,
+    ) -> Result<(), NoReply> {
+        let data_set = show_id(data_set);
         let target = format!("/v1/log/successor?http={}&data_set={data_set}&term={term}", names.http);
         self.send(Request::post(target)).await.map(drop)
     }

@@ -14,7 +14,6 @@ use super::{
         Peer,
     },
     sources::{ANSWERS_WITHIN, has_same_data, third_nodes},
-    status::Status,
 };
 use crate::node::{
     Node,
@@ -126,14 +125,14 @@ async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
             };
         }
         // A replica stops naming its primary before it asks the others. So of two promotions at once, at least one sees the other.
-        Ok((Status { primary: None, .. }, _)) => format!("{address} is being promoted too"),
+        Ok((status, _)) if status.is_being_promoted() => format!("{address} is being promoted too"),
         Err(rejection @ Refused(_)) => rejection.to_string(),
         // A sibling that is starting may have been promoted, unless it has no data.
         Err(NotReady(why)) if kind == Kind::Sibling && !why.contains(WAITS_FOR_PRIMARY) => why,
         Err(NotReady(why)) if why.contains(ASKS_REPLICAS) => why,
         // A sibling is expected to run, and an old primary that is still loading will ask its replicas.
         _ if kind != Kind::Source => return None,
-        Ok((Status { primary: Some(primary), .. }, _)) => format!("{address} follows {primary}"),
+        Ok((status, _)) => format!("{address} follows {}", status.primary?),
         Err(NotReady(why)) => why,
         Err(Lost(_)) => return None,
     };

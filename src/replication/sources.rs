@@ -1,9 +1,8 @@
 //! A read replica learns its sources and siblings from the other nodes. `rivals` asks them around a promotion.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::Position;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +15,9 @@ use super::{
     status::{Extras, Status},
 };
 use crate::node::{
-    Node, error, replication::show_id, role::sources::Sources, run_blocking, upgrade::FORMAT_OPERATIONS,
+    Node, error,
+    role::sources::{Candidate, Sources},
+    upgrade::FORMAT_OPERATIONS,
 };
 
 /// How long a read replica waits for a source or a sibling.
@@ -42,6 +43,7 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     if !has_same_data(node, status) {
         return;
     }
+    forget_failed_candidates(node, status);
     let are_members = !status.members.is_empty();
     node.replication().set_follows_a_set(are_members);
     let names = match &status.primary {
@@ -61,9 +63,20 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     update(node, |known| Some(Sources { nodes, are_members, ..known.unwrap_or_default() }));
 }
 
+/// `source` is the status of the followed node or of a source. If that takes writes, no candidate of its term has replaced it.
+fn forget_failed_candidates(node: &Node, source: &Status) {
+    if let Some(term) = source.term().filter(|_| source.is_primary()) {
+        warn_unless_stored(node.topology().forget_candidates(term));
+    }
+}
+
 /// Changes the sources, unless `change` returns `None`. A replica that cannot store them goes on following.
 pub(super) fn update(node: &Node, change: impl FnOnce(Option<Sources>) -> Option<Sources>) {
-    if let Err(error) = node.topology().update_sources(change) {
+    warn_unless_stored(node.topology().update_sources(change));
+}
+
+fn warn_unless_stored(outcome: error::Result<()>) {
+    if let Err(error) = outcome {
         tracing::warn!("after a restart, this replica may not know which nodes take its writes: {error}");
     }
 }
@@ -74,17 +87,16 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
     loop {
         let earlier = node.topology().sources().unwrap_or_default().siblings;
         if !node.is_member()
-            && let Ok((status, extras)) = status_of(followed, key).await
+            && let Ok((status, extras)) = in_time(Peer::new(followed.clone(), key.cloned()).probe()).await
         {
             learn(node, followed, &status, &extras);
             if has_same_data(node, &status) {
                 let survey = Survey::take(node, followed, &extras, key).await;
                 node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
                 if extras.format_version < FORMAT_OPERATIONS
-                    && let (Ok(position), Some(third)) =
-                        (status.position.parse::<Position>(), survey.found.first())
+                    && let (Some(term), Some(third)) = (status.term(), survey.found.first())
                 {
-                    note_third_node(node, followed, position.lsn.term(), third);
+                    note_third_node(node, followed, term, third);
                 }
                 survey.remember(node, &earlier);
             }
@@ -93,9 +105,8 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
     }
 }
 
-async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
-    let answer = timeout(ANSWERS_WITHIN, Peer::new(at.clone(), key.cloned()).probe()).await;
-    answer.map_err(|elapsed| Lost(elapsed.to_string()))?
+async fn in_time<T>(request: impl Future<Output = Result<T, NoReply>>) -> Result<T, NoReply> {
+    timeout(ANSWERS_WITHIN, request).await.map_err(|elapsed| Lost(elapsed.to_string()))?
 }
 
 /// The nodes that may have this data, besides this node and the one that it follows.
@@ -119,6 +130,10 @@ impl Survey {
         let mut asked = vec![followed.clone()];
         let sources = node.topology().sources().unwrap_or_default().nodes;
         let mut named = [sources.clone(), survey.replicas_of(node, followed, extras)].concat();
+        let ask = async |at: &Address| {
+            let peer = Peer::new(at.clone(), key.cloned());
+            if sources.contains(at) { peer.probe_as_replica(node).await } else { peer.probe().await }
+        };
         while !named.is_empty() {
             let first_new = asked.len();
             for at in named.drain(..) {
@@ -127,10 +142,13 @@ impl Survey {
                 }
             }
             let new = &asked[first_new..];
-            for (at, answer) in new.iter().zip(join_all(new.iter().map(|at| status_of(at, key))).await) {
+            for (at, answer) in new.iter().zip(join_all(new.iter().map(|at| in_time(ask(at)))).await) {
                 match answer {
                     Ok((status, _)) if !has_same_data(node, &status) => {}
-                    Ok((_, extras)) => {
+                    Ok((status, extras)) => {
+                        if sources.contains(at) {
+                            forget_failed_candidates(node, &status);
+                        }
                         named.extend(survey.replicas_of(node, at, &extras));
                         if extras.run_id == node.run_id() {
                             survey.is_own_source |= sources.contains(at);
@@ -179,35 +197,32 @@ impl Survey {
     }
 }
 
-/// Records a node that is being promoted as a sibling, because it may have joined after the last survey of this read replica.
+/// Records a node that is being promoted, for the startup of the old primary. It also becomes a sibling, because it may have joined
+/// after the last survey of this read replica.
 ///
 /// Call this before reading the status for the candidate. If this replica is promoted at the same time, then either it asks the
 /// candidate, or its status shows its own promotion.
-pub(crate) async fn note_candidate(
-    node: &Arc<Node>,
-    candidate: Address,
-    data_set: &str,
-    run_id: &str,
-) -> error::Result<()> {
-    let is_sibling =
-        run_id != node.run_id() && node.engine().data_set().is_ok_and(|own| show_id(own.id) == data_set);
-    let Some(upstream) = node.upstream().filter(|_| is_sibling && !node.is_member()) else { return Ok(()) };
-    let node = node.clone();
-    run_blocking(move || {
-        // The sources are unknown after a restart that follows the upgrade to format version 4 at once.
-        if node.config().format_version() < FORMAT_OPERATIONS || node.topology().sources().is_none() {
-            note_third_node(&node, &upstream.primary, node.stats().appended.term(), &candidate);
-        }
-        update(&node, |known| {
-            let mut sources = known?;
-            sources.siblings.retain(|at| *at != candidate);
-            sources.siblings.insert(0, candidate);
-            sources.siblings.truncate(NODES_MAX);
-            Some(sources)
-        });
-        Ok(())
-    })
-    .await
+pub(crate) fn note_candidate(node: &Node, candidate: &Candidate) {
+    let Some(upstream) = node.upstream() else { return };
+    // The sources are unknown after a restart that follows the upgrade to format version 4 at once.
+    if node.config().format_version() < FORMAT_OPERATIONS || node.topology().sources().is_none() {
+        note_third_node(node, &upstream.primary, node.stats().appended.term(), &candidate.at);
+    }
+    update(node, |known| {
+        let mut sources = known?;
+        sources.siblings.retain(|at| *at != candidate.at);
+        sources.siblings.insert(0, candidate.at.clone());
+        sources.siblings.truncate(NODES_MAX);
+        Some(sources)
+    });
+    warn_unless_stored(node.topology().remember_candidate(candidate));
+}
+
+/// Records a later node of a chain, which may be promoted while this node and those between them are down.
+pub(crate) fn note_indirect_replica(node: &Node, replica: &Address) {
+    if let Err(error) = node.topology().remember_indirect_replica(replica) {
+        tracing::warn!("after a restart this node will not ask {replica} whether it was promoted: {error}");
+    }
 }
 
 /// Without stored sources, as in older formats, one further node in the list of replicas shows that this is no plain pair.

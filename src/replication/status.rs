@@ -46,6 +46,8 @@ pub(crate) struct Extras {
     pub head: Option<String>,
     /// The sources of a read replica.
     pub sources: Vec<String>,
+    /// The siblings of a read replica that have begun a promotion, each with the term of its data before that.
+    pub candidates: Vec<(String, u64)>,
     /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
     /// The id of the process, by which a node recognises its own answer.
@@ -58,10 +60,12 @@ impl Extras {
     pub fn of(node: &Node, caller_host: String) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
+        let candidates = node.topology().candidates();
         Extras {
             format_version: node.config().format_version(),
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
             sources: sources.nodes.iter().map(Address::to_name).collect(),
+            candidates: candidates.iter().map(|candidate| (candidate.at.to_name(), candidate.term)).collect(),
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
             caller_host,
@@ -95,6 +99,11 @@ impl Status {
     /// Whether the node takes writes.
     pub(crate) fn is_primary(&self) -> bool {
         self.role == role_name(Role::Primary)
+    }
+
+    /// The term of the node's last durable frame.
+    pub(crate) fn term(&self) -> Option<u64> {
+        self.position.parse::<Position>().ok().map(|position| position.lsn.term())
     }
 
     /// Whether the node is a read replica that names no primary, because it takes over.

@@ -1,11 +1,12 @@
 //! Read replicas of a set or in a chain: none is promoted beside a node that takes writes.
 
+mod old_primary;
 mod siblings;
 
 use std::{fs, net::TcpListener, thread};
 
 use super::members::start_spare;
-use crate::support::{Cluster, Node, Security, Site, budget, wait::eventually};
+use crate::support::{Cluster, Node, Run, Security, Site, budget, wait::eventually};
 
 const FORMAT_3: &[&str] = &["--format-version", "3"];
 
@@ -15,6 +16,25 @@ fn replica_of(node: &Node) -> Node {
     let replica = node.start_replica(&[]);
     replica.insist("GET", "/v1/keys/before", b"");
     replica
+}
+
+/// A read replica with a self-signed certificate. No node accepts it, not even the replica, as if it lacked the IP address.
+fn unverifiable_replica_of(primary: &Node, name: &str) -> Node {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+    let [certificate, key] = ["pem", "key"].map(|kind| format!("{name}.{kind}"));
+    fs::write(primary.site.path(&certificate), made.cert.pem()).unwrap();
+    fs::write(primary.site.path(&key), made.signing_key.serialize_pem()).unwrap();
+    let flags = ["--replica-of", &primary.url(), "--tls-cert", &certificate, "--tls-key", &key];
+    let mut replica = primary.site.node(name, &flags);
+    replica.spawn();
+    replica.says("this replica follows");
+    replica
+}
+
+/// Runs a tool that trusts the certificate of an [`unverifiable_replica_of`].
+fn run_trusting(replica: &Node, line: &str) -> Run {
+    let mut tool = replica.site.tool(&format!("{line} --url {}", replica.url()));
+    Run::of(tool.env("SSL_CERT_FILE", format!("{}.pem", replica.name)))
 }
 
 fn restart_without(replica: &mut Node, followed: &mut Node) {
@@ -45,8 +65,10 @@ fn has_stored(replica: &Node, other: &Node) -> bool {
 /// Sends the announcement of a sibling at `address`.
 fn announce(replica: &Node, address: &str) -> u16 {
     let status = replica.json("/v1/log/status");
-    let path =
-        format!("/v1/log/status?candidate={address}&data_set={}", status["data_set"].as_str().unwrap());
+    let path = format!(
+        "/v1/log/status?candidate={address}&term=0&data_set={}",
+        status["data_set"].as_str().unwrap()
+    );
     replica.request("GET", &path, b"").status
 }
 

@@ -22,6 +22,7 @@ use crate::{
         peer::links,
     },
     node::{Greeting, error::Error},
+    replication::failover::{ASKS_REPLICAS, Search},
     sync::Mutex,
 };
 
@@ -72,6 +73,7 @@ pub struct Loading {
     progress: Mutex<String>,
     /// For nodes that want to form a replica set with this one.
     pub greeting: Greeting,
+    pub(crate) search: Search,
 }
 
 impl Loading {
@@ -82,6 +84,9 @@ impl Loading {
 
     /// The progress of loading the data.
     pub(crate) fn progress(&self) -> String {
+        if self.search.may_miss_promotion() {
+            return ASKS_REPLICAS.to_owned();
+        }
         let progress = self.progress.lock();
         if progress.is_empty() { "starting to read the data".to_owned() } else { progress.clone() }
     }

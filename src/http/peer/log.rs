@@ -3,7 +3,9 @@
 //! | request | reply |
 //! |---|---|
 //! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
-//! | `GET /v1/log/status?candidate=ADDRESS&data_set=ID&run_id=ID` | the same, for a caller that is being promoted: a read replica first records it as a sibling |
+//! | `GET /v1/log/status?candidate=ADDRESS&data_set=ID&run_id=ID&term=N` | the same, for a caller that is being promoted: a read replica first records it |
+//! | the same with `replica=ADDRESS` | for a later node of a chain: this node asks it after a restart |
+//! | `GET /v1/log/status?successor=ADDRESS&data_set=ID&term=N` | the status; a primary that is starting answers 503, and follows the caller |
 //! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
 //! | `POST /v1/log/lease?id=ID&after=LSN[&snapshot=LSN][&done=N&left=N&steps=N][&end=true]` | keeps that log and snapshot for 20 s; a backup adds its progress |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
@@ -34,14 +36,16 @@ use crate::{
         server::guarded::take_over,
     },
     node::{
-        ConfigStore, Lsn,
+        ConfigStore, Lsn, Node,
         access::Pass,
         error::{Code, Error},
-        replication::Advertised,
+        replication::{Advertised, show_id},
+        role::sources::Candidate,
         run_blocking,
         upgrade::{FORMAT_HEADER, FORMAT_OPERATIONS, too_new},
     },
     replication::{
+        failover::Notice,
         lease::{BackupProgress, Terms},
         record::PROTOCOL,
         source::{self, Reader},
@@ -61,12 +65,8 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         Some("backup=true") => {
             app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
         }
-        Some(query) if query.starts_with("candidate=") => {
-            let query = Query::parse(Some(query), &["candidate", "data_set", "run_id"])?;
-            let text = |name| query.text(name).map(Option::unwrap_or_default);
-            let candidate = Address::named(text("candidate")?, &remote_host(&request));
-            let candidate = candidate.map_err(Error::invalid)?;
-            sources::note_candidate(&app.node, candidate, text("data_set")?, text("run_id")?).await?;
+        Some(query) if query.starts_with("candidate=") || query.starts_with("replica=") => {
+            note_caller(&app.node, query, &remote_host(&request)).await?;
             (app.source.status().await?, None)
         }
         _ => (app.source.status().await?, None),
@@ -90,6 +90,28 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     }
     let extras = Extras::of(&app.node, remote_host(&request));
     Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
+}
+
+/// Records a caller that announces itself in the `query` of a request for the status.
+async fn note_caller(node: &Arc<Node>, query: &str, host: &str) -> Result<()> {
+    let role = if query.starts_with("candidate=") { "candidate" } else { "replica" };
+    let query = Query::parse(Some(query), &[role, "data_set", "run_id", "term"])?;
+    let text = |name| query.text(name).map(Option::unwrap_or_default);
+    let (at, term) = (Address::named(text(role)?, host).map_err(Error::invalid)?, term(&query)?);
+    let data_set = node.engine().data_set().map(|own| show_id(own.id)).ok();
+    if node.is_member() || text("run_id")? == node.run_id() || Some(text("data_set")?) != data_set.as_deref()
+    {
+        return Ok(());
+    }
+    let node = node.clone();
+    let note = move || {
+        match role {
+            "candidate" => sources::note_candidate(&node, &Candidate { at, term }),
+            _ => sources::note_indirect_replica(&node, &at),
+        }
+        Ok(())
+    };
+    Ok(run_blocking(note).await?)
 }
 
 pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Response> {
@@ -232,15 +254,24 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
 }
 
 pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Response> {
-    let query = Query::parse(request.uri().query(), &["http", "data_set", "term"])?;
-    let name = query.text("http")?.unwrap_or_default();
-    let address = Address::named(name, &remote_host(&request)).map_err(Error::invalid)?;
-    let term = query.text("term")?.and_then(|term| term.parse().ok());
-    let term = term.ok_or_else(|| Error::invalid("term must be a number"))?;
-    let data_set = query.text("data_set")?.unwrap_or_default().to_owned();
+    let Notice { successor, data_set, term } = notice(&request, "http")?;
     let node = app.node.clone();
-    run_blocking(move || node.succeeded_by(address, &data_set, term)).await?;
+    run_blocking(move || node.succeeded_by(successor, &data_set, term)).await?;
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
+}
+
+/// Parses the request of a promoted node, which has its address in the parameter `name`.
+pub(crate) fn notice(request: &Request, name: &'static str) -> Result<Notice> {
+    let query = Query::parse(request.uri().query(), &[name, "data_set", "term"])?;
+    let address = query.text(name)?.unwrap_or_default();
+    let successor = Address::named(address, &remote_host(request)).map_err(Error::invalid)?;
+    let data_set = query.text("data_set")?.unwrap_or_default().to_owned();
+    Ok(Notice { successor, data_set, term: term(&query)? })
+}
+
+fn term(query: &Query) -> Result<u64> {
+    let term = query.text("term")?.and_then(|term| term.parse().ok());
+    Ok(term.ok_or_else(|| Error::invalid("term must be a number"))?)
 }
 
 /// The newest format that the caller reads.

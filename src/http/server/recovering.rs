@@ -25,7 +25,7 @@ use crate::{
             layer, observe,
         },
         message::error::Failure,
-        peer::links,
+        peer::{links, log},
         router, ui,
     },
     net::listeners::Listeners,
@@ -79,7 +79,13 @@ pub(crate) fn serve_recovering_on(
 fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request) -> Response {
     if let Some(mut response) = loading.answer(request) {
         if endpoint.policy.kind == Kind::Peer {
-            check_peer(edge, loading, request, &mut response);
+            // Nodes prove the peer key to each other before they form a replica set. A node without it would become a member that
+            // cannot reach the others.
+            check_peer(edge, request, &mut response);
+            // A node that has passed the check may want to form a replica set with this one.
+            if response.status().is_success() {
+                links::note_caller(&loading.greeting, request.uri(), &log::remote_host(request)).ok();
+            }
         }
         return response;
     }
@@ -94,22 +100,25 @@ fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request)
         return response;
     }
     let what = format!("this node does not serve its data yet: {}", loading.progress());
-    Failure(Error::new(Code::Recovering, what)).into_response()
+    let mut response = Failure(Error::new(Code::Recovering, what)).into_response();
+    if request.uri().path() == "/v1/log/status"
+        && let Ok(notice) = log::notice(request, "successor")
+        && check_peer(edge, request, &mut response)
+    {
+        loading.search.receive(notice);
+    }
+    response
 }
 
-/// Nodes prove the peer key to each other before they form a replica set. A node without it would become a member that cannot
-/// reach the others.
-fn check_peer(edge: &Edge, loading: &Loading, request: &Request, response: &mut Response) {
-    let address = Caller::of(request).address;
-    let verdict = edge.peers.judge_request(request, address);
+/// Returns whether the caller is a peer. Adds this node's proof to `response`, or replaces it with a challenge.
+fn check_peer(edge: &Edge, request: &Request, response: &mut Response) -> bool {
+    let verdict = edge.peers.judge_request(request, Caller::of(request).address);
+    let is_peer = matches!(verdict, Verdict::Proven(_) | Verdict::Local);
     if matches!(verdict, Verdict::Challenged(_)) {
         *response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::UNAUTHORIZED;
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response.headers_mut().extend(verdict.into_header());
-    // A node that has passed the check may want to form a replica set with this one.
-    if response.status().is_success() {
-        links::note_caller(&loading.greeting, request.uri(), &address.to_canonical().to_string()).ok();
-    }
+    is_peer
 }

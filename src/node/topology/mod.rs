@@ -12,7 +12,8 @@ pub(crate) mod zone_state;
 use std::{sync::Arc, time::Duration};
 
 use self::{
-    cluster::ClusterState, greeting::Greeting, role::sources::Sources, throttle::Throttle, zone_state::Zones,
+    cluster::ClusterState, greeting::Greeting, role::sources::StoredSources, throttle::Throttle,
+    zone_state::Zones,
 };
 use crate::{
     node::{
@@ -36,8 +37,8 @@ pub(crate) struct Topology {
     pub survey: Survey,
     /// The last report of this set's primary, and when it was made or received.
     sizing: Mutex<Option<(Duration, Sizing)>>,
-    /// The sources of this read replica, as stored or as last named.
-    sources: Mutex<Option<Sources>>,
+    /// The sources and candidates of this read replica, as stored or as last named.
+    sources: Mutex<StoredSources>,
     /// Held during a promotion or a handover.
     promotion: tokio::sync::Mutex<()>,
     /// Makes a handover wait for another one, whereas a promotion refuses it.
@@ -58,7 +59,7 @@ impl Topology {
             greeting: Default::default(),
             survey: Default::default(),
             sizing: Default::default(),
-            sources: Mutex::new(role::sources::stored(&*config.storage.vfs, config.storage.data_dir())),
+            sources: Mutex::new(StoredSources::load(&*config.storage.vfs, config.storage.data_dir())),
             promotion: Default::default(),
             handing_over: Default::default(),
             deciding: Default::default(),

@@ -48,8 +48,8 @@ pub struct Decision {
     /// The old primary knows of the promotion, and takes no more writes.
     #[serde(default)]
     pub left_knows: bool,
-    /// The nodes that have followed this one, the latest last. One of them may be promoted while this node is down. Without
-    /// stored sources, a read replica that is not part of a plain pair also lists one further node with its data.
+    /// The nodes that have followed this one or its chain, the latest last. One of them may be promoted while this node is down.
+    /// Without stored sources, a read replica that is not part of a plain pair also lists one further node with its data.
     #[serde(default)]
     pub replicas: Vec<Address>,
     /// Set if this directory is a member of a replica set, or will become one.
@@ -265,6 +265,17 @@ impl Topology {
         }
         decision.replicas.push(replica.clone());
         decision.save(&*self.storage.vfs, self.storage.data_dir())
+    }
+
+    /// As [`remember_replica`](Self::remember_replica), for a later node of a chain. That displaces no connected replica.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn remember_indirect_replica(&self, replica: &Address) -> Result<()> {
+        if self.log.replicas().len() >= REPLICAS_MAX || self.remembered_replicas()?.contains(replica) {
+            return Ok(());
+        }
+        self.remember_replica(replica)
     }
 
     /// Stores the current addresses of the members that the file names.

@@ -2,30 +2,14 @@
 
 use std::{fs, thread};
 
-use super::{FORMAT_3, announce, has_stored, promote_at_once, replica_of, restart_without, role_file};
+use super::{
+    FORMAT_3, announce, has_stored, promote_at_once, replica_of, restart_without, role_file, run_trusting,
+    unverifiable_replica_of,
+};
 use crate::support::{
-    Cluster, Node, Run, Security, Site, budget,
+    Cluster, Node, Security, Site, budget,
     wait::{eventually, wait_for},
 };
-
-/// A read replica with a self-signed certificate. No node accepts it, not even the replica, as if it lacked the IP address.
-fn unverifiable_replica_of(primary: &Node, name: &str) -> Node {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
-    let [certificate, key] = ["pem", "key"].map(|kind| format!("{name}.{kind}"));
-    fs::write(primary.site.path(&certificate), made.cert.pem()).unwrap();
-    fs::write(primary.site.path(&key), made.signing_key.serialize_pem()).unwrap();
-    let flags = ["--replica-of", &primary.url(), "--tls-cert", &certificate, "--tls-key", &key];
-    let mut replica = primary.site.node(name, &flags);
-    replica.spawn();
-    replica.says("this replica follows");
-    replica
-}
-
-/// Runs a tool that trusts the certificate of an [`unverifiable_replica_of`].
-fn run_trusting(replica: &Node, line: &str) -> Run {
-    let mut tool = replica.site.tool(&format!("{line} --url {}", replica.url()));
-    Run::of(tool.env("SSL_CERT_FILE", format!("{}.pem", replica.name)))
-}
 
 #[test]
 fn a_replica_needs_force_while_its_promoted_sibling_is_starting() {
@@ -145,9 +129,12 @@ fn a_read_replica_stores_another_candidate_with_its_data_until_its_next_survey()
     eventually(|| role_file(&replica).contains("sources"));
     let status = replica.json("/v1/log/status");
     let [data_set, run_id] = ["data_set", "run_id"].map(|field| status[field].as_str().unwrap());
+    // The primary would follow a silent candidate.
+    let candidate = Node::start(&[]);
+    let port = candidate.http.port();
     let is_stored_by = |node: &Node, data_set: &str, run_id: &str| {
-        node.json(&format!("/v1/log/status?candidate=:1&data_set={data_set}&run_id={run_id}"));
-        role_file(node).contains(":1\"")
+        node.json(&format!("/v1/log/status?candidate=:{port}&term=0&data_set={data_set}&run_id={run_id}"));
+        has_stored(node, &candidate)
     };
     assert!(!is_stored_by(&primary, data_set, "other"));
     primary.kill();
@@ -157,7 +144,7 @@ fn a_read_replica_stores_another_candidate_with_its_data_until_its_next_survey()
     assert_eq!(replica.request("GET", "/v1/log/status?candidate=:port", b"").status, 400);
     // A candidate that has not become a primary must not burden later promotions.
     primary.serve();
-    eventually(|| !role_file(&replica).contains(":1\""));
+    eventually(|| !has_stored(&replica, &candidate));
 }
 
 #[test]

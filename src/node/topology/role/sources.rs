@@ -26,21 +26,27 @@ pub(crate) struct Sources {
     pub has_unverified: bool,
 }
 
-/// The part of the file that format version 4 adds.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StoredSources {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    sources: Option<Sources>,
+/// A sibling that has announced its promotion. It may have replaced the primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    pub at: Address,
+    /// The term of its data before the promotion.
+    pub term: u64,
 }
 
-/// The sources in the file `ROLE`, for the startup.
-pub(in crate::node::topology) fn stored(vfs: &dyn Vfs, data_dir: &Path) -> Option<Sources> {
-    StoredSources::load(vfs, data_dir).sources
+/// The part of the file that format version 4 adds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredSources {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Sources>,
+    /// The latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    candidates: Vec<Candidate>,
 }
 
 impl StoredSources {
     /// The sources of an unreadable file are unknown. [`Decision::load`] reports the error.
-    pub(super) fn load(vfs: &dyn Vfs, data_dir: &Path) -> StoredSources {
+    pub(crate) fn load(vfs: &dyn Vfs, data_dir: &Path) -> StoredSources {
         load(vfs, data_dir).unwrap_or_default()
     }
 }
@@ -48,7 +54,7 @@ impl StoredSources {
 impl Topology {
     /// The sources of this read replica, if they are known.
     pub(crate) fn sources(&self) -> Option<Sources> {
-        self.sources.lock().clone()
+        self.sources.lock().sources.clone()
     }
 
     /// The nodes that are asked after a restart, as in [`Decision::replicas`]. Reads a file.
@@ -78,23 +84,56 @@ impl Topology {
         &self,
         change: impl FnOnce(Option<Sources>) -> Option<Sources>,
     ) -> Result<()> {
+        self.update_stored(|known| {
+            if let Some(sources) = change(known.sources.clone()) {
+                known.sources = Some(sources);
+            }
+        })
+    }
+
+    /// The candidates that this read replica knows, the latest first.
+    pub(crate) fn candidates(&self) -> Vec<Candidate> {
+        self.sources.lock().candidates.clone()
+    }
+
+    /// # Errors
+    /// `Io`: the candidate is known only until a restart.
+    pub(crate) fn remember_candidate(&self, candidate: &Candidate) -> Result<()> {
+        self.update_stored(|known| {
+            known.candidates.retain(|known| known.at != candidate.at);
+            known.candidates.insert(0, candidate.clone());
+            known.candidates.truncate(REPLICAS_MAX);
+        })
+    }
+
+    /// Forgets the candidates that would have replaced a primary of this term.
+    ///
+    /// # Errors
+    /// `Io`: they return with a restart.
+    pub(crate) fn forget_candidates(&self, term: u64) -> Result<()> {
+        self.update_stored(|known| known.candidates.retain(|candidate| candidate.term < term))
+    }
+
+    fn update_stored(&self, change: impl FnOnce(&mut StoredSources)) -> Result<()> {
         if self.log.is_member() {
             return Ok(());
         }
         let _turn = self.deciding.lock();
-        let Some(mut sources) = change(self.sources()) else { return Ok(()) };
-        *self.sources.lock() = Some(sources.clone());
+        let mut known = self.sources.lock().clone();
+        change(&mut known);
+        *self.sources.lock() = known.clone();
         if self.storage.engine.format_version() < FORMAT_OPERATIONS || self.storage.is_memory_only() {
             return Ok(());
         }
         // The length of the file is limited.
-        sources.nodes.truncate(REPLICAS_MAX);
-        sources.siblings.truncate(REPLICAS_MAX);
-        let stored = StoredSources { sources: Some(sources) };
+        if let Some(sources) = &mut known.sources {
+            sources.nodes.truncate(REPLICAS_MAX);
+            sources.siblings.truncate(REPLICAS_MAX);
+        }
         let (vfs, dir) = (&*self.storage.vfs, self.storage.data_dir());
-        if stored == StoredSources::load(vfs, dir) {
+        if known == StoredSources::load(vfs, dir) {
             return Ok(());
         }
-        save(&Decision::load(vfs, dir)?, &stored, vfs, dir)
+        save(&Decision::load(vfs, dir)?, &known, vfs, dir)
     }
 }

@@ -1,0 +1,161 @@
+//! A replaced primary that starts with its old flags: it takes no write while any node can tell it of the promotion.
+
+use std::net::TcpListener;
+
+use super::{
+    FORMAT_3, announce, has_stored, replica_of, restart_without, role_file, run_trusting,
+    unverifiable_replica_of,
+};
+use crate::support::{Node, Security, Site, budget, wait::eventually};
+
+/// Starts a node, and checks that it follows `successor` before it serves.
+fn starts_as_replica_of(node: &mut Node, successor: &Node) {
+    node.serve();
+    let decision = format!(":{} was promoted in place of this server", successor.http.port());
+    assert!(node.output().contains(&decision), "{}", node.output());
+    assert_eq!(node.info("role"), "slave");
+}
+
+/// Keeps the startup of the primary of `replica` waiting for 10 s, or until the listener is dropped.
+fn silence(replica: &mut Node) -> TcpListener {
+    replica.kill();
+    TcpListener::bind(replica.http).unwrap()
+}
+
+#[test]
+fn an_old_primary_follows_a_dead_successor_that_a_restarted_replica_names() {
+    let mut old = Site::with(Security::TlsAndKeys).start("old", &[]);
+    let [mut new, mut witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&new, &witness) && new.say("EXISTS before") == ":1");
+    old.kill();
+    new.run("promote").is(0, &[]);
+    new.put("after", b"1");
+    new.kill();
+    witness.restart();
+    starts_as_replica_of(&mut old, &new);
+    assert!(old.say("SET lost 1").starts_with("-READONLY"));
+    new.serve();
+    old.insist("PUT", "/v1/keys/forwarded", b"1");
+    assert!(new.get("after").is_some() && new.get("forwarded").is_some());
+}
+
+#[test]
+fn with_format_3_an_old_primary_follows_a_dead_successor_until_it_is_promoted() {
+    let mut old = Node::start(FORMAT_3);
+    let [mut new, mut witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&new, &witness));
+    restart_without(&mut witness, &mut old);
+    new.run("promote").is(0, &[]);
+    new.kill();
+    assert!(!role_file(&witness).contains("candidates"), "a released format does not change");
+    starts_as_replica_of(&mut old, &new);
+    old.run("promote --force").is(0, &[]);
+    old.restart();
+    assert_eq!(old.say("INCR before"), ":2");
+}
+
+#[test]
+fn a_replica_still_names_the_successor_after_an_outdated_flag_has_returned_it_to_the_old_primary() {
+    let mut old = Node::start(&[]);
+    let [mut new, mut witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&new, &witness));
+    eventually(|| new.json("/v1/log/status")["position"] == old.json("/v1/log/status")["position"]);
+    old.kill();
+    new.run("promote").is(0, &[]);
+    new.put("after", b"1");
+    assert_eq!(witness.say(&format!("REPLICAOF 127.0.0.1 {}", new.resp.port())), "+OK");
+    eventually(|| witness.get("after").is_some());
+    new.restart();
+    assert_eq!(new.info("role"), "master", "its replica names it as a candidate");
+    restart_without(&mut witness, &mut new);
+    starts_as_replica_of(&mut old, &new);
+}
+
+#[test]
+fn a_candidate_that_was_not_promoted_does_not_replace_the_primary() {
+    budget::reserve(4);
+    let mut primary = Node::start(&[]);
+    let [mut candidate, middle] = [(); 2].map(|()| replica_of(&primary));
+    let end = replica_of(&middle);
+    primary.kill();
+    for witness in [&middle, &end] {
+        assert_eq!(announce(witness, &format!(":{}", candidate.http.port())), 200);
+        assert!(role_file(witness).contains("candidates"));
+    }
+    primary.serve();
+    assert_eq!(primary.info("role"), "master");
+    eventually(|| [&middle, &end].iter().all(|witness| !role_file(witness).contains("candidates")));
+    candidate.kill();
+    primary.restart();
+    assert_eq!(primary.info("role"), "master");
+}
+
+#[test]
+fn an_old_primary_asks_the_end_of_its_chain() {
+    for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
+        let mut old = Site::with(security).start("old", flags);
+        let mut middle = replica_of(&old);
+        let end = replica_of(&middle);
+        eventually(|| has_stored(&old, &end));
+        old.kill();
+        middle.kill();
+        end.run("promote").is(0, &[]);
+        // This replica knows nothing of the promotion, and answers at once.
+        middle.serve();
+        starts_as_replica_of(&mut old, &end);
+    }
+}
+
+#[test]
+fn an_old_primary_waits_for_the_notice_of_a_successor_that_it_cannot_verify() {
+    let mut old = Site::with(Security::TlsAndKeys).start("old", &[]);
+    let new = unverifiable_replica_of(&old, "new");
+    old.kill();
+    run_trusting(&new, "promote").is(0, &[]);
+    starts_as_replica_of(&mut old, &new);
+}
+
+#[test]
+fn a_successor_informs_its_old_primary_before_it_has_loaded_its_data() {
+    for (security, is_old_first) in
+        [(Security::Keys, false), (Security::Plain, false), (Security::Plain, true)]
+    {
+        let mut old = Site::with(security).start("old", &[]);
+        let mut new = replica_of(&old);
+        old.kill();
+        new.run("promote").is(0, &[]);
+        let mut replica = replica_of(&new);
+        new.kill();
+        let _silent = silence(&mut replica);
+        if is_old_first {
+            old.serve();
+            new.spawn();
+            eventually(|| old.info("role") == "slave");
+        } else {
+            new.spawn();
+            eventually(|| new.ask("GET", "/livez", &[], b"").is_ok());
+            starts_as_replica_of(&mut old, &new);
+        }
+        assert_eq!(new.request("GET", "/readyz", b"").status, 503);
+    }
+}
+
+#[test]
+fn a_primary_that_is_starting_ignores_the_notice_of_a_stranger() {
+    for (security, refusal) in [(Security::Keys, 401), (Security::Plain, 503)] {
+        let mut primary = Site::with(security).start("primary", &[]);
+        let mut replica = replica_of(&primary);
+        let data_set = primary.json("/v1/log/status")["data_set"].as_str().unwrap().to_owned();
+        primary.kill();
+        let silent = silence(&mut replica);
+        primary.spawn();
+        let request = silent.accept().unwrap();
+        // Without a peer key, only the address of a replica counts. With one, the test lacks it.
+        let port = if security == Security::Plain { 1 } else { replica.http.port() };
+        let notice = format!("/v1/log/status?successor=:{port}&data_set={data_set}&term=9");
+        assert_eq!(primary.request("GET", &notice, b"").status, refusal);
+        drop((silent, request));
+        primary.wait_serving();
+        assert_eq!(primary.info("role"), "master");
+    }
+}
