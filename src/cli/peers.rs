@@ -155,7 +155,8 @@ pub(super) fn opening(
         _ => match decision.primary(flag) {
             Some(primary) => primary,
             None => {
-                let successor = find_successor(settings, http, &components.vfs, key.as_ref(), loading)?;
+                let search = |own: &Primary<'_>| loading.search.before_load(own);
+                let successor = find_successor(settings, http, &components.vfs, key.as_ref(), search)?;
                 return Ok(successor.map_or(Opening::Primary, |successor| Opening::Replica(successor, None)));
             }
         },
@@ -183,18 +184,18 @@ pub(super) fn opening(
     Ok(Opening::Replica(primary, Some(data_set)))
 }
 
-/// Searches for the successor of the server with these settings.
+/// Runs a `search` for the successor of the server with these settings.
 pub(super) fn find_successor(
     settings: &ServerSettings,
     http: &TcpListener,
     vfs: &Arc<dyn Vfs>,
     key: Option<&PeerKey>,
-    loading: &Loading,
+    search: impl FnOnce(&Primary<'_>) -> Result<Option<Address>>,
 ) -> Result<Option<Address>> {
     // Others may know this node by the address that it announces.
     let announced = settings.peers.advertise.as_ref().map(Address::authority);
     let is_own = |address: &Address| is_own(address, http) || announced == Some(address.authority());
-    loading.search.find_successor(&Primary { vfs, data_dir: &settings.engine.data_dir, key, is_own: &is_own })
+    search(&Primary { vfs, data_dir: &settings.engine.data_dir, key, is_own: &is_own })
 }
 
 /// Moves the data to `lost/` if `after` is the last frame in common with the primary, and this node has later ones.

@@ -155,11 +155,11 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
-    // Meanwhile an operator may have promoted a replica, because this node did not answer.
     if is_attached
-        && loading.search.end_load()
         && let Some(successor) =
-            peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), &loading)?
+            peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), |own| {
+                loading.search.after_load(own)
+            })?
     {
         node.hand_over(successor)?;
     }
@@ -263,6 +263,10 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime.spawn(node.access().clone().confirm_logins().boxed());
     runtime.spawn(node.access().hold_until_first_contact().boxed());
     drop(stop(recovering));
+    if let Some(successor) = loading.search.noticed().filter(|_| is_attached && node.role() == Role::Primary)
+    {
+        node.hand_over(successor)?;
+    }
     let (fsync, dump_file) = (settings.engine.fsync, redis_conf.dump_file.clone());
     if member.is_some() && !config.has_http_threads {
         // On two cores a second thread would compete with Raft, and halve the commit groups.

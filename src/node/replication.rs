@@ -49,6 +49,8 @@ pub struct Replication {
     applied: watch::Sender<Lsn>,
     /// The result of a hand-over, once it is known.
     released: watch::Sender<Option<TakeOverAnswer>>,
+    /// The last promotion overrules doubts.
+    is_forced: AtomicBool,
     set: RwLock<ReplicaSet>,
     view: RwLock<Arc<SetView>>,
     leader_lease: Arc<LeaderLease>,
@@ -85,6 +87,7 @@ impl Default for Replication {
             replicas,
             confirmed: watch::Sender::new(()),
             awaited: Default::default(),
+            is_forced: AtomicBool::new(false),
             upstream,
             order,
             applied,

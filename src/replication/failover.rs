@@ -10,6 +10,7 @@ use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+pub(super) use self::search::ask_silent_replicas;
 pub use self::search::{History, find_successor};
 pub(crate) use self::search::{Notice, Primary, Search};
 use super::{

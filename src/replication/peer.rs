@@ -102,7 +102,7 @@ impl Peer {
         self.probe_at(STATUS).await
     }
 
-    /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a candidate.
+    /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a sibling.
     pub(super) async fn probe_as_candidate(&self, own: &Node) -> Result<(Status, Extras), NoReply> {
         self.probe_as("candidate", own).await
     }
@@ -114,9 +114,8 @@ impl Peer {
 
     async fn probe_as(&self, role: &str, own: &Node) -> Result<(Status, Extras), NoReply> {
         let data_set = own.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default();
-        let (address, run_id, term) = (&own.names().http, own.run_id(), own.stats().appended.term());
-        self.probe_at(&format!("{STATUS}?{role}={address}&data_set={data_set}&run_id={run_id}&term={term}"))
-            .await
+        let (address, run_id) = (&own.names().http, own.run_id());
+        self.probe_at(&format!("{STATUS}?{role}={address}&data_set={data_set}&run_id={run_id}")).await
     }
 
     async fn probe_at(&self, target: &str) -> Result<(Status, Extras), NoReply> {
@@ -276,7 +275,7 @@ impl Peer {
         self.succeed_by_id(names, of.id, term).await
     }
 
-    /// The [`Status`] of the old primary. While that is starting, it takes this request as a [`Notice`](super::failover::Notice).
+    /// The [`Status`] of the node. A read replica or a starting primary takes this request as a [`Notice`](super::failover::Notice).
     pub(super) async fn status_as_successor(
         &self,
         names: &Names,

@@ -10,10 +10,11 @@ use tokio::time::{sleep, timeout};
 use super::{
     failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY},
     peer::{
-        NoReply::{Lost, NotReady, Refused},
+        NoReply::{self, Lost, NotReady, Refused},
         Peer,
     },
     sources::{ANSWERS_WITHIN, has_same_data, third_nodes},
+    status::{Extras, Status},
 };
 use crate::node::{
     Node,
@@ -21,7 +22,8 @@ use crate::node::{
     role::sources::Sources,
 };
 
-/// The answer to a promotion without a handover: the strongest reason to expect two primaries, or else `outcome`.
+/// The answer to a promotion without a handover: the strongest reason to expect two primaries, or else `outcome`. A promotion that
+/// goes ahead is announced.
 pub(super) async fn judge(
     node: &Node,
     followed: &Peer,
@@ -51,16 +53,35 @@ pub(super) async fn judge(
         ask_all(node, &siblings, Kind::Sibling, key),
         OptionFuture::from(ask_followed),
     );
-    // An operator can overrule a doubt, so it must not hide a refusal.
+    let answers =
+        Vec::from_iter(of_sources.into_iter().chain(of_siblings).chain(of_followed.and_then(Result::ok)));
+    let objections = answers.iter().filter_map(|answer| answer.objection.clone()).chain(unknown);
+    let is_overruled = |answer: &TakeOverAnswer| {
+        matches!(answer, TakeOverAnswer::Unsure(_)) && node.replication().is_forced()
+    };
     let rank = |answer: &TakeOverAnswer| match answer {
         TakeOverAnswer::Member(_) | TakeOverAnswer::OtherPrimary(_) => 0,
         TakeOverAnswer::Primary(HandOver::Refused) => 1,
         TakeOverAnswer::Unsure(_) => 2,
         TakeOverAnswer::Primary(_) => 3,
     };
-    let of_followed = of_followed.and_then(|answer| answer.ok()?);
-    let answers = of_sources.into_iter().chain(of_siblings).chain(of_followed).chain(unknown);
-    answers.chain([TakeOverAnswer::Primary(outcome)]).min_by_key(rank).expect("the outcome is an answer")
+    let verdict = objections.filter(|answer| !is_overruled(answer)).chain([TakeOverAnswer::Primary(outcome)]);
+    let verdict = verdict.min_by_key(rank).expect("the outcome is an answer");
+    let follows_a_replica = node.upstream().is_some_and(|upstream| upstream.follows.is_some());
+    if matches!(verdict, TakeOverAnswer::Primary(HandOver::NoAnswer)) && !follows_a_replica {
+        announce(node, answers.into_iter().filter_map(|answer| answer.witness), key).await;
+    }
+    verdict
+}
+
+/// Informs other read replicas before this node takes a write. They name it to the old primary, because it may be down by then.
+async fn announce(node: &Node, witnesses: impl Iterator<Item = Address>, key: Option<&PeerKey>) {
+    let Ok(data_set) = node.engine().data_set() else { return };
+    // The new term is at least this one.
+    let term = node.stats().appended.term() + 1;
+    let inform =
+        async |at| Peer::new(at, key.cloned()).status_as_successor(node.names(), data_set.id, term).await;
+    join_all(witnesses.map(|at| timeout(ANSWERS_WITHIN, inform(at)))).await;
 }
 
 /// Makes `/health` of a promoted node warn while one of its former siblings was promoted too.
@@ -80,7 +101,7 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infall
         let followers = node.replication().read_replicas();
         let others = Vec::from_iter(siblings.iter().filter(|at| !followers.contains(at)).cloned());
         for answer in ask_all(node, &others, Kind::Sibling, key).await {
-            if let TakeOverAnswer::OtherPrimary(rival) = answer {
+            if let Some(TakeOverAnswer::OtherPrimary(rival)) = answer.objection {
                 node.topology().note_rival(&format!("the read replica {rival} was promoted too"));
             }
         }
@@ -96,20 +117,35 @@ enum Kind {
     Sibling,
 }
 
-async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerKey>) -> Vec<TakeOverAnswer> {
-    let peers = Vec::from_iter(others.iter().map(|at| Peer::new(at.clone(), key.cloned())));
-    let asked = peers.iter().map(|peer| timeout(ANSWERS_WITHIN, ask(node, peer, kind)));
-    join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?).collect()
+struct Answer {
+    objection: Option<TakeOverAnswer>,
+    /// The address of the node, if it has sent its status.
+    witness: Option<Address>,
 }
 
-/// The objection of another node to a promotion of this one, if it has one.
-async fn ask(node: &Node, other: &Peer, kind: Kind) -> Option<TakeOverAnswer> {
-    let address = other.address().clone();
+async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerKey>) -> Vec<Answer> {
+    let peers = Vec::from_iter(others.iter().map(|at| Peer::new(at.clone(), key.cloned())));
+    let asked = peers.iter().map(|peer| timeout(ANSWERS_WITHIN, ask(node, peer, kind)));
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+async fn ask(node: &Node, other: &Peer, kind: Kind) -> Answer {
     // A promoted node does not announce itself: as a sibling of an independent copy, it would block the failover of that copy.
     let answer = match node.role() {
         Role::Replica => other.probe_as_candidate(node).await,
         _ => other.probe().await,
     };
+    let witness = answer.is_ok().then(|| other.address().clone());
+    Answer { objection: objection(node, other.address().clone(), kind, answer), witness }
+}
+
+/// The objection of another node to a promotion of this one, if it has one.
+fn objection(
+    node: &Node,
+    address: Address,
+    kind: Kind,
+    answer: Result<(Status, Extras), NoReply>,
+) -> Option<TakeOverAnswer> {
     let why = match answer {
         // After an interrupted handover this node is its own source.
         Ok((status, extras)) if extras.run_id == node.run_id() || !has_same_data(node, &status) => {

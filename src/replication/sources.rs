@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    failover::is_same,
+    failover::{Notice, is_same},
     peer::{
         NoReply::{self, Lost, Refused},
         Peer,
@@ -16,7 +16,8 @@ use super::{
 };
 use crate::node::{
     Node, error,
-    role::sources::{Candidate, Sources},
+    replication::show_id,
+    role::sources::{Sources, Successor},
     upgrade::FORMAT_OPERATIONS,
 };
 
@@ -31,6 +32,10 @@ pub(super) fn has_same_data(node: &Node, status: &Status) -> bool {
     status.data_set().ok() == node.engine().data_set().ok()
 }
 
+pub(crate) fn is_own_data_set(node: &Node, id: &str) -> bool {
+    node.engine().data_set().is_ok_and(|own| show_id(own.id) == id)
+}
+
 /// Records the addresses in the status of the followed node.
 pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &Extras) {
     let seen_from_here = |name: &String| Address::named(name, followed.host()).ok();
@@ -43,7 +48,7 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     if !has_same_data(node, status) {
         return;
     }
-    forget_failed_candidates(node, status);
+    forget_failed_successor(node, status);
     let are_members = !status.members.is_empty();
     node.replication().set_follows_a_set(are_members);
     let names = match &status.primary {
@@ -63,10 +68,10 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     update(node, |known| Some(Sources { nodes, are_members, ..known.unwrap_or_default() }));
 }
 
-/// `source` is the status of the followed node or of a source. If that takes writes, no candidate of its term has replaced it.
-fn forget_failed_candidates(node: &Node, source: &Status) {
-    if let Some(term) = source.term().filter(|_| source.is_primary()) {
-        warn_unless_stored(node.topology().forget_candidates(term));
+/// `source` is the status of the followed node or of a source. If that still takes writes, a successor has not replaced it.
+fn forget_failed_successor(node: &Node, source: &Status) {
+    if let Some(term) = source.term().filter(|_| source.is_primary() && has_same_data(node, source)) {
+        warn_unless_stored(node.topology().forget_successor_after(term));
     }
 }
 
@@ -132,7 +137,11 @@ impl Survey {
         let mut named = [sources.clone(), survey.replicas_of(node, followed, extras)].concat();
         let ask = async |at: &Address| {
             let peer = Peer::new(at.clone(), key.cloned());
-            if sources.contains(at) { peer.probe_as_replica(node).await } else { peer.probe().await }
+            if !sources.contains(at) {
+                return peer.probe().await;
+            }
+            // At once, because a successor may announce itself while this survey waits for another node.
+            peer.probe_as_replica(node).await.inspect(|(status, _)| forget_failed_successor(node, status))
         };
         while !named.is_empty() {
             let first_new = asked.len();
@@ -145,10 +154,7 @@ impl Survey {
             for (at, answer) in new.iter().zip(join_all(new.iter().map(|at| in_time(ask(at)))).await) {
                 match answer {
                     Ok((status, _)) if !has_same_data(node, &status) => {}
-                    Ok((status, extras)) => {
-                        if sources.contains(at) {
-                            forget_failed_candidates(node, &status);
-                        }
+                    Ok((_, extras)) => {
                         named.extend(survey.replicas_of(node, at, &extras));
                         if extras.run_id == node.run_id() {
                             survey.is_own_source |= sources.contains(at);
@@ -197,25 +203,30 @@ impl Survey {
     }
 }
 
-/// Records a node that is being promoted, for the startup of the old primary. It also becomes a sibling, because it may have joined
-/// after the last survey of this read replica.
+/// Records a node that is being promoted as a sibling, because it may have joined after the last survey of this read replica.
 ///
 /// Call this before reading the status for the candidate. If this replica is promoted at the same time, then either it asks the
 /// candidate, or its status shows its own promotion.
-pub(crate) fn note_candidate(node: &Node, candidate: &Candidate) {
+pub(crate) fn note_candidate(node: &Node, candidate: &Address) {
     let Some(upstream) = node.upstream() else { return };
     // The sources are unknown after a restart that follows the upgrade to format version 4 at once.
     if node.config().format_version() < FORMAT_OPERATIONS || node.topology().sources().is_none() {
-        note_third_node(node, &upstream.primary, node.stats().appended.term(), &candidate.at);
+        note_third_node(node, &upstream.primary, node.stats().appended.term(), candidate);
     }
     update(node, |known| {
         let mut sources = known?;
-        sources.siblings.retain(|at| *at != candidate.at);
-        sources.siblings.insert(0, candidate.at.clone());
+        sources.siblings.retain(|at| at != candidate);
+        sources.siblings.insert(0, candidate.clone());
         sources.siblings.truncate(NODES_MAX);
         Some(sources)
     });
-    warn_unless_stored(node.topology().remember_candidate(candidate));
+}
+
+/// Records the notice of a promoted node, so that this read replica can name it to the old primary.
+pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: Notice) {
+    if node.upstream().is_some() && is_own_data_set(node, &data_set) {
+        warn_unless_stored(node.topology().remember_successor(Successor { at: successor, term }));
+    }
 }
 
 /// Records a later node of a chain, which may be promoted while this node and those between them are down.

@@ -46,8 +46,8 @@ pub(crate) struct Extras {
     pub head: Option<String>,
     /// The sources of a read replica.
     pub sources: Vec<String>,
-    /// The siblings of a read replica that have begun a promotion, each with the term of its data before that.
-    pub candidates: Vec<(String, u64)>,
+    /// The node that has announced its promotion to a read replica, and its term.
+    pub successor: Option<(String, u64)>,
     /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
     /// The id of the process, by which a node recognises its own answer.
@@ -60,12 +60,11 @@ impl Extras {
     pub fn of(node: &Node, caller_host: String) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
-        let candidates = node.topology().candidates();
         Extras {
             format_version: node.config().format_version(),
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
             sources: sources.nodes.iter().map(Address::to_name).collect(),
-            candidates: candidates.iter().map(|candidate| (candidate.at.to_name(), candidate.term)).collect(),
+            successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
             caller_host,

@@ -65,10 +65,8 @@ fn has_stored(replica: &Node, other: &Node) -> bool {
 /// Sends the announcement of a sibling at `address`.
 fn announce(replica: &Node, address: &str) -> u16 {
     let status = replica.json("/v1/log/status");
-    let path = format!(
-        "/v1/log/status?candidate={address}&term=0&data_set={}",
-        status["data_set"].as_str().unwrap()
-    );
+    let path =
+        format!("/v1/log/status?candidate={address}&data_set={}", status["data_set"].as_str().unwrap());
     replica.request("GET", &path, b"").status
 }
 

@@ -3,9 +3,9 @@
 //! | request | reply |
 //! |---|---|
 //! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
-//! | `GET /v1/log/status?candidate=ADDRESS&data_set=ID&run_id=ID&term=N` | the same, for a caller that is being promoted: a read replica first records it |
+//! | `GET /v1/log/status?candidate=ADDRESS&data_set=ID&run_id=ID` | the same, for a caller that is being promoted: a read replica first records it as a sibling |
 //! | the same with `replica=ADDRESS` | for a later node of a chain: this node asks it after a restart |
-//! | `GET /v1/log/status?successor=ADDRESS&data_set=ID&term=N` | the status; a primary that is starting answers 503, and follows the caller |
+//! | `GET /v1/log/status?successor=ADDRESS&data_set=ID&term=N` | the status: a read replica first records the successor, and a primary that is starting follows it |
 //! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
 //! | `POST /v1/log/lease?id=ID&after=LSN[&snapshot=LSN][&done=N&left=N&steps=N][&end=true]` | keeps that log and snapshot for 20 s; a backup adds its progress |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
@@ -39,8 +39,7 @@ use crate::{
         ConfigStore, Lsn, Node,
         access::Pass,
         error::{Code, Error},
-        replication::{Advertised, show_id},
-        role::sources::Candidate,
+        replication::Advertised,
         run_blocking,
         upgrade::{FORMAT_HEADER, FORMAT_OPERATIONS, too_new},
     },
@@ -65,11 +64,12 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         Some("backup=true") => {
             app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
         }
-        Some(query) if query.starts_with("candidate=") || query.starts_with("replica=") => {
-            note_caller(&app.node, query, &remote_host(&request)).await?;
+        Some(query) => {
+            let (node, query, host) = (app.node.clone(), query.to_owned(), remote_host(&request));
+            run_blocking(move || Ok(note_caller(&node, &query, &host))).await??;
             (app.source.status().await?, None)
         }
-        _ => (app.source.status().await?, None),
+        None => (app.source.status().await?, None),
     };
     // A follower that reaches the position in this status trusts the map there.
     if distrusts_map && status.is_primary() {
@@ -92,26 +92,27 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
 }
 
-/// Records a caller that announces itself in the `query` of a request for the status.
-async fn note_caller(node: &Arc<Node>, query: &str, host: &str) -> Result<()> {
-    let role = if query.starts_with("candidate=") { "candidate" } else { "replica" };
-    let query = Query::parse(Some(query), &[role, "data_set", "run_id", "term"])?;
-    let text = |name| query.text(name).map(Option::unwrap_or_default);
-    let (at, term) = (Address::named(text(role)?, host).map_err(Error::invalid)?, term(&query)?);
-    let data_set = node.engine().data_set().map(|own| show_id(own.id)).ok();
-    if node.is_member() || text("run_id")? == node.run_id() || Some(text("data_set")?) != data_set.as_deref()
-    {
-        return Ok(());
-    }
-    let node = node.clone();
-    let note = move || {
-        match role {
-            "candidate" => sources::note_candidate(&node, &Candidate { at, term }),
-            _ => sources::note_indirect_replica(&node, &at),
+/// Records a caller on the machine `host` that announces itself in the `query` of its request for the status. Writes a file.
+fn note_caller(node: &Node, query: &str, host: &str) -> Result<()> {
+    let (role, note): (_, fn(&Node, &Address)) = match query.split_once('=') {
+        Some(("candidate", _)) => ("candidate", sources::note_candidate),
+        Some(("replica", _)) => ("replica", sources::note_indirect_replica),
+        Some(("successor", _)) => {
+            sources::note_successor(node, notice(Some(query), "successor", host)?);
+            return Ok(());
         }
-        Ok(())
+        _ => return Ok(()),
     };
-    Ok(run_blocking(note).await?)
+    let query = Query::parse(Some(query), &[role, "data_set", "run_id"])?;
+    let text = |name| query.text(name).map(Option::unwrap_or_default);
+    let caller = Address::named(text(role)?, host).map_err(Error::invalid)?;
+    if !node.is_member()
+        && text("run_id")? != node.run_id()
+        && sources::is_own_data_set(node, text("data_set")?)
+    {
+        note(node, &caller);
+    }
+    Ok(())
 }
 
 pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Response> {
@@ -254,24 +255,19 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
 }
 
 pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Response> {
-    let Notice { successor, data_set, term } = notice(&request, "http")?;
+    let Notice { successor, data_set, term } = notice(request.uri().query(), "http", &remote_host(&request))?;
     let node = app.node.clone();
     run_blocking(move || node.succeeded_by(successor, &data_set, term)).await?;
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
 }
 
-/// Parses the request of a promoted node, which has its address in the parameter `name`.
-pub(crate) fn notice(request: &Request, name: &'static str) -> Result<Notice> {
-    let query = Query::parse(request.uri().query(), &[name, "data_set", "term"])?;
-    let address = query.text(name)?.unwrap_or_default();
-    let successor = Address::named(address, &remote_host(request)).map_err(Error::invalid)?;
-    let data_set = query.text("data_set")?.unwrap_or_default().to_owned();
-    Ok(Notice { successor, data_set, term: term(&query)? })
-}
-
-fn term(query: &Query) -> Result<u64> {
+/// Parses the query of a promoted node on the machine `host`, which has its address in the parameter `name`.
+pub(crate) fn notice(query: Option<&str>, name: &'static str, host: &str) -> Result<Notice> {
+    let query = Query::parse(query, &[name, "data_set", "term"])?;
+    let successor = Address::named(query.text(name)?.unwrap_or_default(), host).map_err(Error::invalid)?;
     let term = query.text("term")?.and_then(|term| term.parse().ok());
-    Ok(term.ok_or_else(|| Error::invalid("term must be a number"))?)
+    let term = term.ok_or_else(|| Error::invalid("term must be a number"))?;
+    Ok(Notice { successor, data_set: query.text("data_set")?.unwrap_or_default().to_owned(), term })
 }
 
 /// The newest format that the caller reads.

@@ -102,7 +102,7 @@ fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request)
     let what = format!("this node does not serve its data yet: {}", loading.progress());
     let mut response = Failure(Error::new(Code::Recovering, what)).into_response();
     if request.uri().path() == "/v1/log/status"
-        && let Ok(notice) = log::notice(request, "successor")
+        && let Ok(notice) = log::notice(request.uri().query(), "successor", &log::remote_host(request))
         && check_peer(edge, request, &mut response)
     {
         loading.search.receive(notice);

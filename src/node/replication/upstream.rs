@@ -131,7 +131,8 @@ impl Replication {
     ///
     /// There is no deadline: a primary that hands over takes no more writes, and frames that it has not sent yet would be lost.
     /// The thread that follows it notices a silent primary within seconds.
-    pub(in crate::node) async fn take_over(&self, primary: Address) -> TakeOverAnswer {
+    pub(in crate::node) async fn take_over(&self, primary: Address, is_forced: bool) -> TakeOverAnswer {
+        self.is_forced.store(is_forced, Ordering::SeqCst);
         let mut released = self.released.subscribe();
         self.released.send_replace(None);
         self.order(Order::TakeOver(primary));
@@ -141,6 +142,11 @@ impl Replication {
             .ok()
             .and_then(|released| released.clone())
             .unwrap_or(TakeOverAnswer::Primary(HandOver::NoAnswer))
+    }
+
+    /// Whether the operator has overruled [`TakeOverAnswer::Unsure`] for the running promotion.
+    pub(crate) fn is_forced(&self) -> bool {
+        self.is_forced.load(Ordering::SeqCst)
     }
 
     /// Records the answer to [`Order::TakeOver`].

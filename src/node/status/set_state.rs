@@ -20,6 +20,7 @@ use crate::{
             set_state::{Guarantee, MemberState, Memory, SetState},
             sizing::Sizing,
         },
+        role::sources::Successor,
     },
     placement::FIRST,
 };
@@ -213,16 +214,29 @@ impl HealthMonitor {
                 state.refuse_writes(of_old_data(&primary, why).next(next));
             }
             Some((Link::Connecting(why), primary)) => {
-                let next = match self.topology.sources().is_some_and(|sources| !sources.nodes.is_empty()) {
-                    true => {
-                        "Other nodes may still take writes. Only if all of them are lost for good, promote this replica:"
-                    }
-                    false => "If the primary is lost for good, promote this replica:",
-                };
+                let next = self.advice_without_primary();
                 state.refuse_writes(of_old_data(&primary, why).next(next).run("promote THIS-NODE"));
             }
         }
         state
+    }
+
+    /// The words before the command that promotes a read replica whose primary does not answer.
+    fn advice_without_primary(&self) -> String {
+        let term = self.storage.engine.stats().appended.term();
+        if let Some(Successor { at, .. }) =
+            self.topology.successor().filter(|successor| successor.term > term)
+        {
+            return format!(
+                "{at} has announced its promotion. If it takes writes, restart this replica with --replica-of {at}. Only if no \
+                 server does, promote this replica:"
+            );
+        }
+        match self.topology.sources().is_some_and(|sources| !sources.nodes.is_empty()) {
+            true => "Other nodes may still take writes. Only if all of them are lost for good, promote this replica:",
+            false => "If the primary is lost for good, promote this replica:",
+        }
+        .to_owned()
     }
 
     pub fn own_operations(&self) -> Vec<Operation> {

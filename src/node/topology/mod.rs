@@ -37,7 +37,7 @@ pub(crate) struct Topology {
     pub survey: Survey,
     /// The last report of this set's primary, and when it was made or received.
     sizing: Mutex<Option<(Duration, Sizing)>>,
-    /// The sources and candidates of this read replica, as stored or as last named.
+    /// The sources of this read replica and the announced successor, as stored or as last named.
     sources: Mutex<StoredSources>,
     /// Held during a promotion or a handover.
     promotion: tokio::sync::Mutex<()>,

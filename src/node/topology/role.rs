@@ -267,12 +267,13 @@ impl Topology {
         decision.save(&*self.storage.vfs, self.storage.data_dir())
     }
 
-    /// As [`remember_replica`](Self::remember_replica), for a later node of a chain. That displaces no connected replica.
+    /// As [`remember_replica`](Self::remember_replica), for a later node of a chain. That displaces no other replica.
     ///
     /// # Errors
     /// `Io`.
     pub(crate) fn remember_indirect_replica(&self, replica: &Address) -> Result<()> {
-        if self.log.replicas().len() >= REPLICAS_MAX || self.remembered_replicas()?.contains(replica) {
+        let known = self.remembered_replicas()?;
+        if known.len() >= REPLICAS_MAX || known.contains(replica) {
             return Ok(());
         }
         self.remember_replica(replica)

@@ -1,6 +1,6 @@
 //! The old primary's side: at startup it searches for a successor, because a write that it acknowledged beside one would be lost.
 //!
-//! It asks its read replicas and the candidates that those name. A successor that it cannot ask sends a [`Notice`].
+//! It asks its read replicas and the successors that those name. A successor that it cannot ask sends a [`Notice`].
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -10,12 +10,13 @@ use emberkeep_storage::{
     offline::{Directory, segments::log_files},
     vfs::Vfs,
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep};
 
 use super::{AGAIN, WAITS_FOR_PRIMARY, is_same};
 use crate::{
     node::{
+        Node,
         error::{Code, Error, Result},
         replication::{Names, show_id},
         role::{Decision, sources::StoredSources},
@@ -42,6 +43,8 @@ const PROMOTED_WITHIN: Duration = Duration::from_secs(20);
 const LONG_LOAD: Duration = Duration::from_secs(1);
 /// Pause before a replica is asked again.
 const POLL: Duration = Duration::from_millis(50);
+/// Pause before a running primary asks its silent replicas again.
+const SILENT_AGAIN: Duration = Duration::from_secs(5);
 /// The maximum number of nodes that a search asks.
 const ASKED_MAX: usize = 64;
 
@@ -65,6 +68,11 @@ impl History {
     pub fn is_older_than(&self, status: &Status) -> bool {
         status.data_set == show_id(self.data_set) && status.term().is_some_and(|term| term > self.term)
     }
+
+    /// Whether a node has replaced this primary. A restored backup has a later history too, but replaces none.
+    fn is_replaced_by(&self, status: &Status) -> bool {
+        self.is_older_than(status) && status.primary.is_none() && status.was_promoted
+    }
 }
 
 /// The message of a promoted node to its old primary.
@@ -81,20 +89,31 @@ pub(crate) struct Notice {
 #[derive(Debug, Default)]
 pub(crate) struct Search {
     stage: Mutex<Stage>,
-    /// The last notice that has arrived. Its sender repeats it.
-    notice: Mutex<Option<Notice>>,
-    /// If this node was promoted itself: its data, and the nodes that may not know yet.
-    uninformed: Mutex<Option<(History, Vec<Address>)>>,
+    /// `None` before the search, or if this server never had a replica or a primary.
+    known: Mutex<Option<Known>>,
+    /// The sender of a valid notice.
+    noticed: Mutex<Option<Address>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 enum Stage {
     #[default]
     NotNeeded,
-    /// The first search has found no successor at this time.
-    Ended(Instant),
-    /// A search is running, or the last one has ended.
-    Decisive,
+    Asking,
+    /// The search before the load has found no successor at this time.
+    Loading(Instant),
+    /// No further search follows.
+    Loaded,
+}
+
+/// What the directory says before it is opened.
+#[derive(Clone, Debug)]
+struct Known {
+    own: History,
+    /// The only successors to accept a notice from. `None`: any, because a sender has proven the peer key.
+    senders: Option<Vec<Address>>,
+    /// If this node was promoted itself: the nodes that may not know yet.
+    uninformed: Vec<Address>,
 }
 
 /// A server that is starting as a primary.
@@ -117,100 +136,103 @@ pub fn find_successor(
     key: Option<&PeerKey>,
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Address>> {
-    Search::default().find_successor(&Primary { vfs, data_dir, key, is_own: &is_own })
+    Search::default().run(&Primary { vfs, data_dir, key, is_own: &is_own })
 }
 
 impl Search {
-    /// Searches before the data is loaded, and again after a long load. Returns the node to follow.
+    /// Returns the node to follow.
     ///
     /// # Errors
     /// `Io` or `Unsupported` if the file `ROLE` cannot be read.
-    pub fn find_successor(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
-        let Decision { mut replicas, left, left_knows, .. } =
-            Decision::load(&**primary.vfs, primary.data_dir)?;
-        let left = left.filter(|_| !left_knows);
-        // Both would wait for each other.
-        replicas.retain(|replica| !left.as_ref().is_some_and(|left| is_same(replica, left)));
-        if replicas.is_empty() && left.is_none() {
-            return Ok(None);
-        }
-        let Some(own) = History::of(primary.vfs.clone(), primary.data_dir) else { return Ok(None) };
-        if let Some(left) = left {
-            let sources = StoredSources::load(&**primary.vfs, primary.data_dir).sources.unwrap_or_default();
-            let uninformed = sources.nodes.into_iter().chain([left]).filter(|at| !(primary.is_own)(at));
-            *self.uninformed.lock() = Some((own, uninformed.collect()));
-        }
-        if replicas.is_empty() {
-            return Ok(None);
-        }
-        let is_first =
-            !matches!(std::mem::replace(&mut *self.stage.lock(), Stage::Decisive), Stage::Decisive);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|e| Error::new(Code::Io, format!("cannot start a runtime: {e}")))?;
-        let found = runtime.block_on(async {
-            tokio::select! {
-                found = ask_all(primary, own, &replicas) => found,
-                successor = self.await_notice(primary, own, &replicas) => Some(successor),
-            }
-        });
-        // The look-up of a host name may still run.
-        runtime.shutdown_background();
-        if let Some(found) = &found {
-            tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
-            *self.stage.lock() = Stage::NotNeeded;
-        } else if is_first {
-            *self.stage.lock() = Stage::Ended(Instant::now());
-        }
+    pub fn before_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+        let found = self.run(primary)?;
+        let mut stage = self.stage.lock();
+        *stage = match (*stage, &found) {
+            (Stage::Asking, None) => Stage::Loading(Instant::now()),
+            _ => Stage::NotNeeded,
+        };
         Ok(found)
     }
 
-    /// Ends the load of the data. Returns whether the search must be repeated.
-    pub fn end_load(&self) -> bool {
-        let mut stage = self.stage.lock();
-        let Stage::Ended(at) = *stage else { return false };
-        *stage = Stage::Decisive;
-        at.elapsed() > LONG_LOAD
+    /// As [`before_load`](Self::before_load), if the load was long. Meanwhile a replica could be promoted without force.
+    pub fn after_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+        let was_long = {
+            let mut stage = self.stage.lock();
+            let Stage::Loading(since) = *stage else { return Ok(None) };
+            *stage = Stage::Loaded;
+            since.elapsed() > LONG_LOAD
+        };
+        if was_long { self.run(primary) } else { Ok(None) }
     }
 
     /// Whether this server could take writes without noticing a promotion that begins now.
     pub fn may_miss_promotion(&self) -> bool {
         match *self.stage.lock() {
             Stage::NotNeeded => false,
-            Stage::Ended(at) => at.elapsed() <= LONG_LOAD,
-            Stage::Decisive => true,
+            Stage::Loading(since) => since.elapsed() <= LONG_LOAD,
+            Stage::Asking | Stage::Loaded => true,
         }
     }
 
-    /// Records the notice of a peer.
-    pub fn receive(&self, notice: Notice) {
-        *self.notice.lock() = Some(notice);
+    /// Records the notice of a peer, if that has replaced this server. A sender repeats its notice.
+    pub fn receive(&self, Notice { successor, data_set, term }: Notice) {
+        if let Some(Known { own, senders, .. }) = &*self.known.lock()
+            && data_set == show_id(own.data_set)
+            && term > own.term
+            && senders.as_ref().is_none_or(|senders| senders.contains(&successor))
+        {
+            *self.noticed.lock() = Some(successor);
+        }
     }
 
-    async fn await_notice(&self, primary: &Primary<'_>, own: History, replicas: &[Address]) -> Address {
-        loop {
-            let notice = self.notice.lock().take();
-            if let Some(Notice { successor, data_set, term }) = notice
-                && data_set == show_id(own.data_set)
-                && term > own.term
-                // Without a peer key any local process can send one, and the API keys are not loaded yet.
-                && (primary.key.is_some() || replicas.contains(&successor))
-            {
-                return successor;
+    /// The successor that has sent a notice.
+    pub fn noticed(&self) -> Option<Address> {
+        self.noticed.lock().clone()
+    }
+
+    fn run(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+        let Decision { mut replicas, left, left_knows, .. } =
+            Decision::load(&**primary.vfs, primary.data_dir)?;
+        let left = left.filter(|_| !left_knows);
+        // Without a peer key any local process can send a notice, and the API keys are not loaded yet.
+        let senders = primary.key.is_none().then(|| replicas.clone());
+        // Both would wait for each other.
+        replicas.retain(|replica| !left.as_ref().is_some_and(|left| is_same(replica, left)));
+        let mut uninformed = Vec::from_iter(left);
+        if !replicas.is_empty() {
+            *self.stage.lock() = Stage::Asking;
+        } else if uninformed.is_empty() {
+            return Ok(None);
+        }
+        let Some(own) = History::of(primary.vfs.clone(), primary.data_dir) else { return Ok(None) };
+        if !uninformed.is_empty() {
+            uninformed.extend(
+                StoredSources::load(&**primary.vfs, primary.data_dir).sources.unwrap_or_default().nodes,
+            );
+            uninformed.retain(|at| !(primary.is_own)(at));
+        }
+        *self.known.lock() = Some(Known { own, senders, uninformed });
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|e| Error::new(Code::Io, format!("cannot start a runtime: {e}")))?;
+        let found = runtime.block_on(async {
+            tokio::select! {
+                found = ask_all(primary, own, replicas) => found,
+                successor = once_there(|| self.noticed()) => Some(successor),
             }
-            sleep(POLL).await;
+        });
+        // The look-up of a host name may still run.
+        runtime.shutdown_background();
+        if let Some(found) = &found {
+            tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
         }
+        Ok(found)
     }
 
     /// Informs the old primary while a promoted node loads its data. Otherwise that primary would take writes for that long.
     pub async fn inform_old_primary(&self, names: &Names, key: Option<&PeerKey>) {
-        let (own, uninformed) = loop {
-            if let Some(found) = self.uninformed.lock().take() {
-                break found;
-            }
-            sleep(POLL).await;
-        };
+        let Known { own, uninformed, .. } = once_there(|| self.known.lock().clone()).await;
         let inform = |at| async move {
             let peer = Peer::new(at, key.cloned());
             while peer.status_as_successor(names, own.data_set, own.term).await.is_err()
@@ -219,14 +241,46 @@ impl Search {
                 sleep(AGAIN).await;
             }
         };
-        FuturesUnordered::from_iter(uninformed.into_iter().map(inform)).count().await;
+        join_all(uninformed.into_iter().map(inform)).await;
     }
 }
 
-async fn ask_all(primary: &Primary<'_>, own: History, replicas: &[Address]) -> Option<Address> {
-    let (mut asked, mut candidates, mut silent) = (replicas.to_vec(), Vec::new(), Vec::new());
+/// Continues the search after the startup, until each replica has answered once. A successor that was down may not know the address
+/// of this node: that can change, and before format version 4 a restart forgets the head of a chain.
+pub(in crate::replication) async fn ask_silent_replicas(node: &Node, key: Option<&PeerKey>) {
+    let Ok(data_set) = node.engine().data_set() else { return };
+    let own = History { data_set: data_set.id, term: node.stats().appended.term() };
+    let ask = async |at: Address| {
+        let peer = Peer::new(at.clone(), key.cloned());
+        while !node.replication().read_replicas().contains(&at) {
+            sleep(SILENT_AGAIN).await;
+            let Ok(status) = peer.status().await else { continue };
+            if let Some(term) = status.term().filter(|_| own.is_replaced_by(&status))
+                && let Err(error) = node.succeeded_by(at.clone(), &status.data_set, term)
+            {
+                tracing::error!("this server does not step down for {at}: {error}");
+            }
+            return;
+        }
+    };
+    if !node.is_member() {
+        join_all(node.topology().remembered_replicas().unwrap_or_default().into_iter().map(ask)).await;
+    }
+}
+
+async fn once_there<T>(get: impl Fn() -> Option<T>) -> T {
+    loop {
+        if let Some(value) = get() {
+            return value;
+        }
+        sleep(POLL).await;
+    }
+}
+
+async fn ask_all(primary: &Primary<'_>, own: History, mut asked: Vec<Address>) -> Option<Address> {
+    let (mut announced, mut silent, mut followed) = (Vec::new(), Vec::new(), None);
     let ask = |at: Address| async move { (ask(&at, primary.key).await, at) };
-    let mut answers = FuturesUnordered::from_iter(replicas.iter().cloned().map(ask));
+    let mut answers = FuturesUnordered::from_iter(asked.iter().cloned().map(ask));
     while let Some((answer, at)) = answers.next().await {
         let (status, extras) = match answer {
             Ok(Some(answer)) if answer.0.data_set == show_id(own.data_set) => answer,
@@ -237,26 +291,25 @@ async fn ask_all(primary: &Primary<'_>, own: History, replicas: &[Address]) -> O
                 continue;
             }
         };
-        if own.is_older_than(&status)
-            && let Some(successor) = successor(at.clone(), &status)
-            // That replica was told to follow this node, and cannot.
-            && !(primary.is_own)(&successor)
-        {
-            return Some(successor);
+        // A replica may have been told to follow this node, although it cannot.
+        let other = |name: &String| Address::named(name, at.host()).ok().filter(|at| !(primary.is_own)(at));
+        if own.is_replaced_by(&status) {
+            return Some(at);
+        } else if own.is_older_than(&status) {
+            followed = followed.or(extras.head.as_ref().or(status.primary.as_ref()).and_then(other));
         }
-        // A candidate of an earlier term has not replaced this node.
-        let named = extras.candidates.iter().filter(|(_, term)| *term >= own.term);
-        let named = named.filter_map(|(name, _)| Address::named(name, at.host()).ok());
-        for candidate in named.filter(|candidate| !(primary.is_own)(candidate)) {
-            if !asked.contains(&candidate) && asked.len() < ASKED_MAX {
-                asked.push(candidate.clone());
-                answers.push(ask(candidate.clone()));
+        if let Some(successor) =
+            extras.successor.filter(|(_, term)| *term > own.term).and_then(|(name, _)| other(&name))
+        {
+            if !asked.contains(&successor) && asked.len() < ASKED_MAX {
+                asked.push(successor.clone());
+                answers.push(ask(successor.clone()));
             }
-            candidates.push(candidate);
+            announced.push(successor);
         }
     }
-    // Only a candidate itself can say that its promotion has failed.
-    candidates.into_iter().find(|candidate| silent.contains(candidate))
+    // An announced promotion may have been interrupted, which only that node can tell.
+    announced.into_iter().find(|successor| silent.contains(successor)).or(followed)
 }
 
 /// `None` if the node has no data.
@@ -281,15 +334,6 @@ async fn ask(at: &Address, key: Option<&PeerKey>) -> Result<Option<(Status, Extr
     }
 }
 
-/// The node that takes the writes, according to a node with a later history. A restored backup has a later history too, but
-/// replaces no primary.
-fn successor(replica: Address, status: &Status) -> Option<Address> {
-    match &status.primary {
-        Some(name) => Address::named(name, replica.host()).ok(),
-        None => status.was_promoted.then_some(replica),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use emberkeep_storage::Position;
@@ -298,25 +342,23 @@ mod tests {
     use crate::replication::limits::Limits;
 
     #[test]
-    fn a_successor_was_promoted_later_and_is_named_by_those_that_follow_it() {
-        let replica: Address = "b:1".parse().unwrap();
-        let status = |primary: Option<&str>, was_promoted| Status {
+    fn a_successor_has_the_same_data_and_was_promoted_later() {
+        let status = |was_promoted| Status {
             data_set: show_id([1; 16]),
             salt: String::new(),
             role: String::new(),
             position: Position { lsn: Lsn(3 << 44 | 7), crc: 0, run: [0; 16] }.to_string(),
-            primary: primary.map(str::to_owned),
+            primary: None,
             resp: None,
             limits: Limits::default(),
             members: Vec::new(),
             runs: Vec::new(),
             was_promoted,
         };
-        let promoted = status(None, true);
-        assert_eq!(successor(replica.clone(), &promoted), Some(replica.clone()));
-        assert_eq!(successor(replica.clone(), &status(None, false)), None, "a restored backup");
-        assert_eq!(successor(replica, &status(Some(":2"), false)), Some("b:2".parse().unwrap()));
-        let older = |data_set, term| History { data_set, term }.is_older_than(&promoted);
-        assert_eq!([older([1; 16], 2), older([1; 16], 3), older([2; 16], 2)], [true, false, false]);
+        let is_replaced =
+            |data_set, term, was_promoted| History { data_set, term }.is_replaced_by(&status(was_promoted));
+        assert!(is_replaced([1; 16], 2, true));
+        assert!(!is_replaced([1; 16], 2, false), "a restored backup");
+        assert!(!is_replaced([1; 16], 3, true) && !is_replaced([2; 16], 2, true));
     }
 }

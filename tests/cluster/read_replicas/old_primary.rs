@@ -3,8 +3,7 @@
 use std::net::TcpListener;
 
 use super::{
-    FORMAT_3, announce, has_stored, replica_of, restart_without, role_file, run_trusting,
-    unverifiable_replica_of,
+    FORMAT_3, has_stored, replica_of, restart_without, role_file, run_trusting, unverifiable_replica_of,
 };
 use crate::support::{Node, Security, Site, budget, wait::eventually};
 
@@ -14,6 +13,12 @@ fn starts_as_replica_of(node: &mut Node, successor: &Node) {
     let decision = format!(":{} was promoted in place of this server", successor.http.port());
     assert!(node.output().contains(&decision), "{}", node.output());
     assert_eq!(node.info("role"), "slave");
+}
+
+/// The path of a notice that the node at `port` has replaced `primary`.
+fn notice_to(primary: &Node, port: u16) -> String {
+    let status = primary.json("/v1/log/status");
+    format!("/v1/log/status?successor=:{port}&data_set={}&term=1", status["data_set"].as_str().unwrap())
 }
 
 /// Keeps the startup of the primary of `replica` waiting for 10 s, or until the listener is dropped.
@@ -47,7 +52,7 @@ fn with_format_3_an_old_primary_follows_a_dead_successor_until_it_is_promoted() 
     restart_without(&mut witness, &mut old);
     new.run("promote").is(0, &[]);
     new.kill();
-    assert!(!role_file(&witness).contains("candidates"), "a released format does not change");
+    assert!(!role_file(&witness).contains("successor"), "a released format does not change");
     starts_as_replica_of(&mut old, &new);
     old.run("promote --force").is(0, &[]);
     old.restart();
@@ -66,28 +71,79 @@ fn a_replica_still_names_the_successor_after_an_outdated_flag_has_returned_it_to
     assert_eq!(witness.say(&format!("REPLICAOF 127.0.0.1 {}", new.resp.port())), "+OK");
     eventually(|| witness.get("after").is_some());
     new.restart();
-    assert_eq!(new.info("role"), "master", "its replica names it as a candidate");
+    assert_eq!(new.info("role"), "master", "its replica names it as the successor");
     restart_without(&mut witness, &mut new);
     starts_as_replica_of(&mut old, &new);
 }
 
 #[test]
-fn a_candidate_that_was_not_promoted_does_not_replace_the_primary() {
+fn a_replica_whose_promotion_was_refused_does_not_replace_the_primary() {
     budget::reserve(4);
     let mut primary = Node::start(&[]);
-    let [mut candidate, middle] = [(); 2].map(|()| replica_of(&primary));
+    let mut middle = replica_of(&primary);
+    let [mut refused, witness] = [(); 2].map(|()| replica_of(&middle));
+    eventually(|| has_stored(&refused, &witness) && has_stored(&primary, &witness));
+    middle.kill();
+    refused.run("promote --force").is(2, &["first"]);
+    refused.kill();
+    primary.restart();
+    assert_eq!(primary.info("role"), "master");
+}
+
+#[test]
+fn a_promotion_that_was_interrupted_after_its_announcement_does_not_replace_the_primary() {
+    budget::reserve(4);
+    let mut primary = Node::start(&[]);
+    let [mut interrupted, middle] = [(); 2].map(|()| replica_of(&primary));
     let end = replica_of(&middle);
+    let notice = notice_to(&primary, interrupted.http.port());
     primary.kill();
     for witness in [&middle, &end] {
-        assert_eq!(announce(witness, &format!(":{}", candidate.http.port())), 200);
-        assert!(role_file(witness).contains("candidates"));
+        witness.json(&notice);
+        assert!(role_file(witness).contains("successor"));
     }
     primary.serve();
     assert_eq!(primary.info("role"), "master");
-    eventually(|| [&middle, &end].iter().all(|witness| !role_file(witness).contains("candidates")));
-    candidate.kill();
+    eventually(|| [&middle, &end].iter().all(|witness| !role_file(witness).contains("successor")));
+    interrupted.kill();
     primary.restart();
     assert_eq!(primary.info("role"), "master");
+}
+
+#[test]
+fn an_old_primary_follows_the_head_of_the_chain_that_its_replicas_have_joined() {
+    budget::reserve(4);
+    let mut old = Node::start(&[]);
+    let [mut new, mut middle] = [(); 2].map(|()| replica_of(&old));
+    let mut end = replica_of(&middle);
+    eventually(|| has_stored(&old, &end));
+    eventually(|| new.json("/v1/log/status")["position"] == old.json("/v1/log/status")["position"]);
+    [&mut old, &mut middle, &mut end].into_iter().for_each(Node::kill);
+    new.run("promote").is(0, &[]);
+    new.put("after", b"1");
+    middle.set_flags(&["--replica-of", &new.url()]).serve();
+    end.serve();
+    eventually(|| end.get("after").is_some());
+    new.kill();
+    // Now only the end of the chain answers with a later history.
+    middle.signal("STOP");
+    starts_as_replica_of(&mut old, &new);
+}
+
+#[test]
+fn a_running_old_primary_finds_a_successor_that_does_not_know_its_address() {
+    let mut old = Node::start(FORMAT_3);
+    let mut middle = replica_of(&old);
+    let mut end = replica_of(&middle);
+    eventually(|| has_stored(&old, &end));
+    old.kill();
+    middle.kill();
+    end.run("promote").is(0, &[]);
+    end.kill();
+    old.serve();
+    assert_eq!(old.info("role"), "master", "no node could inform it");
+    end.serve();
+    eventually(|| old.info("role") == "slave");
 }
 
 #[test]
@@ -145,14 +201,12 @@ fn a_primary_that_is_starting_ignores_the_notice_of_a_stranger() {
     for (security, refusal) in [(Security::Keys, 401), (Security::Plain, 503)] {
         let mut primary = Site::with(security).start("primary", &[]);
         let mut replica = replica_of(&primary);
-        let data_set = primary.json("/v1/log/status")["data_set"].as_str().unwrap().to_owned();
+        // Without a peer key, only the address of a replica counts. With one, the test lacks it.
+        let notice = notice_to(&primary, if security == Security::Plain { 1 } else { replica.http.port() });
         primary.kill();
         let silent = silence(&mut replica);
         primary.spawn();
         let request = silent.accept().unwrap();
-        // Without a peer key, only the address of a replica counts. With one, the test lacks it.
-        let port = if security == Security::Plain { 1 } else { replica.http.port() };
-        let notice = format!("/v1/log/status?successor=:{port}&data_set={data_set}&term=9");
         assert_eq!(primary.request("GET", &notice, b"").status, refusal);
         drop((silent, request));
         primary.wait_serving();

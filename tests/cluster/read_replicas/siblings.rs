@@ -100,6 +100,17 @@ fn after_the_loss_of_a_primary_only_one_of_its_replicas_is_promoted() {
 }
 
 #[test]
+fn the_verdict_of_a_replica_names_the_sibling_that_has_announced_its_promotion() {
+    let mut primary = Node::start(&[]);
+    let [first, second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&first, &second));
+    primary.kill();
+    second.says("cannot reach");
+    first.run("promote").is(0, &[]);
+    second.run("status").is(1, &[&format!("--replica-of http://127.0.0.1:{}", first.http.port())]);
+}
+
+#[test]
 fn a_replica_is_not_promoted_beside_a_sibling_that_joined_after_its_last_survey() {
     for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
         let mut primary = Site::with(security).start("primary", flags);
@@ -129,12 +140,9 @@ fn a_read_replica_stores_another_candidate_with_its_data_until_its_next_survey()
     eventually(|| role_file(&replica).contains("sources"));
     let status = replica.json("/v1/log/status");
     let [data_set, run_id] = ["data_set", "run_id"].map(|field| status[field].as_str().unwrap());
-    // The primary would follow a silent candidate.
-    let candidate = Node::start(&[]);
-    let port = candidate.http.port();
     let is_stored_by = |node: &Node, data_set: &str, run_id: &str| {
-        node.json(&format!("/v1/log/status?candidate=:{port}&term=0&data_set={data_set}&run_id={run_id}"));
-        has_stored(node, &candidate)
+        node.json(&format!("/v1/log/status?candidate=:1&data_set={data_set}&run_id={run_id}"));
+        role_file(node).contains(":1\"")
     };
     assert!(!is_stored_by(&primary, data_set, "other"));
     primary.kill();
@@ -144,7 +152,7 @@ fn a_read_replica_stores_another_candidate_with_its_data_until_its_next_survey()
     assert_eq!(replica.request("GET", "/v1/log/status?candidate=:port", b"").status, 400);
     // A candidate that has not become a primary must not burden later promotions.
     primary.serve();
-    eventually(|| !has_stored(&replica, &candidate));
+    eventually(|| !role_file(&replica).contains(":1\""));
 }
 
 #[test]

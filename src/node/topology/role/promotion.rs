@@ -62,7 +62,7 @@ impl Topology {
             Link::Following | Link::Copying(..) if replication.follows_a_set() => {
                 TakeOverAnswer::Member(primary.clone())
             }
-            _ => replication.take_over(primary.clone()).await,
+            _ => replication.take_over(primary.clone(), is_forced).await,
         };
         // Read again, because the primary may have become a replica meanwhile.
         let refusal = match (answer, self.log.upstream().and_then(|upstream| upstream.follows)) {
@@ -85,13 +85,13 @@ impl Topology {
                 "{primary} takes writes, and this node could not take over from it: retry, or see /health and the logs of both. To \
                  promote this node without the latest data of that server, stop that server first"
             ),
-            (TakeOverAnswer::Unsure(why), _) if !is_forced => {
+            (TakeOverAnswer::Unsure(why), _) => {
                 format!(
                     "{why}. Make sure that no other server takes writes for this data, and then run `emberkeep promote --force URL`, \
                      or send POST /v1/promote/force"
                 )
             }
-            (TakeOverAnswer::Unsure(_) | TakeOverAnswer::Primary(HandOver::NoAnswer), _) => return Ok(false),
+            (TakeOverAnswer::Primary(HandOver::NoAnswer), _) => return Ok(false),
         };
         replication.order(Order::Follow(primary.clone()));
         Err(Error::invalid(refusal))

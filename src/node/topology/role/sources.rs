@@ -26,11 +26,11 @@ pub(crate) struct Sources {
     pub has_unverified: bool,
 }
 
-/// A sibling that has announced its promotion. It may have replaced the primary.
+/// Another read replica that has announced its promotion. The old primary may not know of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Candidate {
+pub(crate) struct Successor {
     pub at: Address,
-    /// The term of its data before the promotion.
+    /// A lower bound of the term that it has begun.
     pub term: u64,
 }
 
@@ -39,9 +39,8 @@ pub(crate) struct Candidate {
 pub(crate) struct StoredSources {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<Sources>,
-    /// The latest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    candidates: Vec<Candidate>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    successor: Option<Successor>,
 }
 
 impl StoredSources {
@@ -91,27 +90,27 @@ impl Topology {
         })
     }
 
-    /// The candidates that this read replica knows, the latest first.
-    pub(crate) fn candidates(&self) -> Vec<Candidate> {
-        self.sources.lock().candidates.clone()
+    /// The latest promotion that was announced to this read replica.
+    pub(crate) fn successor(&self) -> Option<Successor> {
+        self.sources.lock().successor.clone()
     }
 
     /// # Errors
-    /// `Io`: the candidate is known only until a restart.
-    pub(crate) fn remember_candidate(&self, candidate: &Candidate) -> Result<()> {
+    /// `Io`: the successor is known only until a restart.
+    pub(crate) fn remember_successor(&self, successor: Successor) -> Result<()> {
         self.update_stored(|known| {
-            known.candidates.retain(|known| known.at != candidate.at);
-            known.candidates.insert(0, candidate.clone());
-            known.candidates.truncate(REPLICAS_MAX);
+            if known.successor.as_ref().is_none_or(|known| known.term <= successor.term) {
+                known.successor = Some(successor);
+            }
         })
     }
 
-    /// Forgets the candidates that would have replaced a primary of this term.
+    /// Forgets a successor that would have replaced a primary of this term.
     ///
     /// # Errors
-    /// `Io`: they return with a restart.
-    pub(crate) fn forget_candidates(&self, term: u64) -> Result<()> {
-        self.update_stored(|known| known.candidates.retain(|candidate| candidate.term < term))
+    /// `Io`: it returns with a restart.
+    pub(crate) fn forget_successor_after(&self, term: u64) -> Result<()> {
+        self.update_stored(|known| drop(known.successor.take_if(|successor| successor.term > term)))
     }
 
     fn update_stored(&self, change: impl FnOnce(&mut StoredSources)) -> Result<()> {
