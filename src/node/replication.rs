@@ -71,11 +71,28 @@ pub struct Replication {
     /// A new member of a replica set has not copied everything yet.
     is_incomplete: AtomicBool,
     /// When and why this node learned that another server takes writes for the same data.
-    rival: Mutex<Option<(Duration, String)>>,
+    pub(super) rival: RecentReason,
+    /// When and why a server at the address of the old primary last rejected this promoted node.
+    pub(super) rejection: RecentReason,
     /// Changes when this member has another primary, or has stopped being it.
     pub(crate) failovers: watch::Sender<()>,
     /// When a backup was last complete, in milliseconds since 1970; 0: not since the start.
     backed_up_at: AtomicU64,
+}
+
+/// The reason for a warning that ends unless it is repeated.
+#[derive(Debug, Default)]
+pub(super) struct RecentReason(Mutex<Option<(Duration, String)>>);
+
+impl RecentReason {
+    pub(super) fn note(&self, now: Duration, why: &str) {
+        *self.0.lock() = Some((now, why.to_owned()));
+    }
+
+    fn get(&self, now: Duration) -> Option<String> {
+        let reason = self.0.lock().clone();
+        reason.filter(|(at, _)| now.saturating_sub(*at) < RIVAL_FOR).map(|(_, why)| why)
+    }
 }
 
 impl Default for Replication {
@@ -104,7 +121,8 @@ impl Default for Replication {
             follows_itself: AtomicBool::new(false),
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
-            rival: Mutex::default(),
+            rival: RecentReason::default(),
+            rejection: RecentReason::default(),
             failovers: watch::Sender::new(()),
             backed_up_at: AtomicU64::new(0),
         }
@@ -219,16 +237,6 @@ impl Replication {
     /// Sets whether this member of a replica set has completed its first copy of the data.
     pub(crate) fn set_complete(&self, is_complete: bool) {
         self.is_incomplete.store(!is_complete, Ordering::Relaxed);
-    }
-
-    pub(super) fn note_rival(&self, now: Duration, why: &str) {
-        *self.rival.lock() = Some((now, why.to_owned()));
-    }
-
-    /// Why another server takes writes for the same data, if that is known and recent.
-    fn rival(&self, now: Duration) -> Option<String> {
-        let rival = self.rival.lock().clone();
-        rival.filter(|(at, _)| now.saturating_sub(*at) < RIVAL_FOR).map(|(_, why)| why)
     }
 
     /// Records that a backup has read everything that was durable when it began.

@@ -3,6 +3,7 @@
 //! The new primary informs the old one until it steps down. An old primary that starts again also searches for its successor.
 
 mod search;
+mod startup;
 
 use std::time::Duration;
 
@@ -10,15 +11,12 @@ use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-pub(super) use self::search::ask_silent_replicas;
-pub use self::search::{History, find_successor};
-pub(crate) use self::search::{Notice, Primary, Search};
+pub(super) use self::search::watch_replicas;
+pub(crate) use self::startup::{Notice, Primary, Search};
+pub use self::{search::History, startup::find_successor};
 use super::{
     follower::Refusal,
-    peer::{
-        NoReply::{Lost, NotReady, Refused},
-        Peer,
-    },
+    peer::{NoReply::Refused, Peer},
 };
 pub use crate::node::role::is_same;
 use crate::node::{Node, replication::show_id};
@@ -54,8 +52,12 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
         let answer = match peer.status_as_successor(node.names(), data_set.id, term).await {
             // That node follows this one, or is this one: it may have moved to the address of its old primary.
             Ok(status) if status.runs.first().map(|(id, _)| id) == own_run.as_ref() => Ok(()),
-            Err(silence @ (Lost(_) | NotReady(_))) => Err(silence),
-            _ => peer.succeed(node.names(), data_set, term).await,
+            Err(rejection @ Refused(_)) => {
+                node.topology().note_rejection(&rejection.to_string());
+                Err(rejection)
+            }
+            Err(silence) => Err(silence),
+            Ok(_) => peer.succeed(node.names(), data_set, term).await,
         };
         let refused = match answer {
             Ok(()) => {

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::{
     copying::Copying,
-    failover::{ask_silent_replicas, tell_old_primary},
+    failover::{tell_old_primary, watch_replicas},
     follower::{Follower, Next, Refusal, Request, Taken},
     lease::{Lease, Terms},
     peer::{
@@ -110,7 +110,7 @@ async fn run(node: &Node, key: Option<&PeerKey>) {
                 let tell =
                     OptionFuture::from(left.as_ref().map(|left| tell_old_primary(node, left, key.cloned())));
                 tokio::select! {
-                    (_, (), never) = join3(tell, ask_silent_replicas(node, key), rivals::watch_siblings(node, key)) => match never {},
+                    (_, (), never) = join3(tell, watch_replicas(node, key), rivals::watch_siblings(node, key)) => match never {},
                     changed = orders.changed() => if changed.is_ok() { continue },
                 }
             }

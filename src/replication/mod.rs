@@ -13,6 +13,7 @@
 //! | `lease` | keeps the snapshot and the log on the source meanwhile |
 //! | `sources` | how a read replica learns of the other nodes with its data |
 //! | `rivals` | whether one of them takes writes, before and after a promotion |
+//! | `witness` | how a read replica keeps the successor of its primary |
 //! | `failover` | how the old and the new primary find each other after a promotion by hand |
 //!
 //! The replica asks, and the primary answers. For each replica the primary keeps only one buffer and a hold on the log.
@@ -35,6 +36,7 @@ mod simulation;
 pub mod source;
 pub(crate) mod sources;
 pub(crate) mod status;
+pub(crate) mod witness;
 
 /// The earlier name of [`failover`].
 pub use self::failover as succession;

@@ -275,7 +275,7 @@ impl Peer {
         self.succeed_by_id(names, of.id, term).await
     }
 
-    /// The [`Status`] of the node. A read replica or a starting primary takes this request as a [`Notice`](super::failover::Notice).
+    /// As [`probe`](Self::probe). A read replica or a starting primary takes this request as a [`Notice`](super::failover::Notice).
     pub(super) async fn status_as_successor(
         &self,
         names: &Names,
@@ -283,7 +283,7 @@ impl Peer {
         term: u64,
     ) -> Result<Status, NoReply> {
         let target = format!("{STATUS}?successor={}&data_set={}&term={term}", names.http, show_id(data_set));
-        self.read_status::<Extras>(self.ask(&target, &[]).await?).await.map(|(status, _)| status)
+        self.probe_at(&target).await.map(|(status, _)| status)
     }
 
     /// As [`succeed`](Self::succeed), with only the id of the data set.

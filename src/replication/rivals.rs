@@ -8,7 +8,7 @@ use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY},
+    failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY, is_same},
     peer::{
         NoReply::{self, Lost, NotReady, Refused},
         Peer,
@@ -45,6 +45,8 @@ pub(super) async fn judge(
     });
     let Sources { nodes, mut siblings, .. } = sources.unwrap_or_default();
     siblings.extend(listed);
+    let successor = node.topology().pending_successor().map(|successor| successor.at);
+    siblings.extend(successor.filter(|at| !is_same(at, followed.address())));
     // A node that has not answered the handover may still run, and reject this node or take writes that this node lacks.
     let ask_followed =
         (outcome == HandOver::NoAnswer).then(|| timeout(ANSWERS_WITHIN, ask(node, followed, Kind::Followed)));

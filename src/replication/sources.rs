@@ -7,19 +7,15 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    failover::{Notice, is_same},
+    failover::is_same,
     peer::{
         NoReply::{self, Lost, Refused},
         Peer,
     },
     status::{Extras, Status},
+    witness,
 };
-use crate::node::{
-    Node, error,
-    replication::show_id,
-    role::sources::{Sources, Successor},
-    upgrade::FORMAT_OPERATIONS,
-};
+use crate::node::{Node, error, replication::show_id, role::sources::Sources, upgrade::FORMAT_OPERATIONS};
 
 /// How long a read replica waits for a source or a sibling.
 pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
@@ -48,7 +44,6 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     if !has_same_data(node, status) {
         return;
     }
-    forget_failed_successor(node, status);
     let are_members = !status.members.is_empty();
     node.replication().set_follows_a_set(are_members);
     let names = match &status.primary {
@@ -68,19 +63,12 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     update(node, |known| Some(Sources { nodes, are_members, ..known.unwrap_or_default() }));
 }
 
-/// `source` is the status of the followed node or of a source. If that still takes writes, a successor has not replaced it.
-fn forget_failed_successor(node: &Node, source: &Status) {
-    if let Some(term) = source.term().filter(|_| source.is_primary() && has_same_data(node, source)) {
-        warn_unless_stored(node.topology().forget_successor_after(term));
-    }
-}
-
 /// Changes the sources, unless `change` returns `None`. A replica that cannot store them goes on following.
 pub(super) fn update(node: &Node, change: impl FnOnce(Option<Sources>) -> Option<Sources>) {
     warn_unless_stored(node.topology().update_sources(change));
 }
 
-fn warn_unless_stored(outcome: error::Result<()>) {
+pub(super) fn warn_unless_stored(outcome: error::Result<()>) {
     if let Err(error) = outcome {
         tracing::warn!("after a restart, this replica may not know which nodes take its writes: {error}");
     }
@@ -90,24 +78,35 @@ fn warn_unless_stored(outcome: error::Result<()>) {
 pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
     node.replication().set_follows_itself(false);
     loop {
-        let earlier = node.topology().sources().unwrap_or_default().siblings;
-        if !node.is_member()
-            && let Ok((status, extras)) = in_time(Peer::new(followed.clone(), key.cloned()).probe()).await
-        {
-            learn(node, followed, &status, &extras);
-            if has_same_data(node, &status) {
-                let survey = Survey::take(node, followed, &extras, key).await;
-                node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
-                if extras.format_version < FORMAT_OPERATIONS
-                    && let (Some(term), Some(third)) = (status.term(), survey.found.first())
-                {
-                    note_third_node(node, followed, term, third);
-                }
-                survey.remember(node, &earlier);
-            }
+        if !node.is_member() {
+            refresh_once(node, followed, key).await;
         }
         sleep(REFRESH_EVERY).await;
     }
+}
+
+async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
+    let earlier = node.topology().sources().unwrap_or_default().siblings;
+    let Ok((status, extras)) = status_of(followed, key).await else {
+        return witness::find_successor(node, followed, key).await;
+    };
+    learn(node, followed, &status, &extras);
+    if !has_same_data(node, &status) {
+        return;
+    }
+    let survey = Survey::take(node, followed, &extras, key).await;
+    node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
+    if extras.format_version < FORMAT_OPERATIONS
+        && let (Some(term), Some(third)) = (status.term(), survey.found.first())
+    {
+        note_third_node(node, followed, term, third);
+    }
+    survey.remember(node, &earlier);
+    witness::check_successor(node, key).await;
+}
+
+pub(super) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
+    in_time(Peer::new(at.clone(), key.cloned()).probe()).await
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T, NoReply>>) -> Result<T, NoReply> {
@@ -137,11 +136,7 @@ impl Survey {
         let mut named = [sources.clone(), survey.replicas_of(node, followed, extras)].concat();
         let ask = async |at: &Address| {
             let peer = Peer::new(at.clone(), key.cloned());
-            if !sources.contains(at) {
-                return peer.probe().await;
-            }
-            // At once, because a successor may announce itself while this survey waits for another node.
-            peer.probe_as_replica(node).await.inspect(|(status, _)| forget_failed_successor(node, status))
+            if sources.contains(at) { peer.probe_as_replica(node).await } else { peer.probe().await }
         };
         while !named.is_empty() {
             let first_new = asked.len();
@@ -220,13 +215,6 @@ pub(crate) fn note_candidate(node: &Node, candidate: &Address) {
         sources.siblings.truncate(NODES_MAX);
         Some(sources)
     });
-}
-
-/// Records the notice of a promoted node, so that this read replica can name it to the old primary.
-pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: Notice) {
-    if node.upstream().is_some() && is_own_data_set(node, &data_set) {
-        warn_unless_stored(node.topology().remember_successor(Successor { at: successor, term }));
-    }
 }
 
 /// Records a later node of a chain, which may be promoted while this node and those between them are down.

@@ -48,6 +48,8 @@ pub(crate) struct Extras {
     pub sources: Vec<String>,
     /// The node that has announced its promotion to a read replica, and its term.
     pub successor: Option<(String, u64)>,
+    /// This node was promoted, and its old primary has confirmed that.
+    pub old_primary_knows: bool,
     /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
     /// The id of the process, by which a node recognises its own answer.
@@ -57,7 +59,7 @@ pub(crate) struct Extras {
 }
 
 impl Extras {
-    pub fn of(node: &Node, caller_host: String) -> Extras {
+    pub fn of(node: &Node, caller_host: String, old_primary_knows: bool) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
         Extras {
@@ -68,6 +70,7 @@ impl Extras {
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
             caller_host,
+            old_primary_knows,
         }
     }
 }

@@ -50,6 +50,7 @@ use crate::{
         source::{self, Reader},
         sources,
         status::Extras,
+        witness,
     },
 };
 
@@ -88,7 +89,10 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         extras: Extras,
     }
-    let extras = Extras::of(&app.node, remote_host(&request));
+    let node = app.node.clone();
+    let is_confirmed =
+        status.was_promoted && run_blocking(move || node.topology().is_promotion_confirmed()).await?;
+    let extras = Extras::of(&app.node, remote_host(&request), is_confirmed);
     Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
 }
 
@@ -98,7 +102,7 @@ fn note_caller(node: &Node, query: &str, host: &str) -> Result<()> {
         Some(("candidate", _)) => ("candidate", sources::note_candidate),
         Some(("replica", _)) => ("replica", sources::note_indirect_replica),
         Some(("successor", _)) => {
-            sources::note_successor(node, notice(Some(query), "successor", host)?);
+            witness::note_successor(node, notice(Some(query), "successor", host)?);
             return Ok(());
         }
         _ => return Ok(()),

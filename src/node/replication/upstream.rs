@@ -215,8 +215,14 @@ impl ReplicatedLog {
     /// Why another server takes writes beside this node or its replica set, if one does.
     pub(in crate::node) fn rival(&self) -> Option<String> {
         self.replication
-            .rival(self.storage.monotonic())
+            .rival
+            .get(self.storage.monotonic())
             .filter(|_| self.role() == Role::Primary || self.is_member())
+    }
+
+    /// Why this promoted node cannot inform a server that runs at the address of its old primary.
+    pub(in crate::node) fn rejection(&self) -> Option<String> {
+        self.replication.rejection.get(self.storage.monotonic()).filter(|_| self.role() == Role::Primary)
     }
 
     /// The health check of a replica: whether it follows its primary. Also warns a primary that is not the only one.
@@ -227,6 +233,9 @@ impl ReplicatedLog {
         if let Some(why) = self.rival() {
             let what = format!("another server takes writes for the same data: {why}");
             return Some(("primary", Status::Warn, what));
+        }
+        if let Some(why) = self.rejection() {
+            return Some(("primary", Status::Warn, format!("the old primary may still take writes: {why}")));
         }
         let Some(upstream) = self.upstream() else {
             let has_none = self.is_member() && self.role() == Role::Replica;

@@ -102,7 +102,7 @@ impl Finding {
             (Some(_), None) => {
                 let next = self.next.as_deref().unwrap_or_default();
                 let steps = next.rfind(". ").map_or("", |end| &next[..end + 2]);
-                let next = format!("{steps}The status of a node of that replica set has further steps.");
+                let next = format!("{steps}The status of an affected node has further steps.");
                 Finding { next: Some(next), run: None, ..self }
             }
         }

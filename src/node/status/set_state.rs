@@ -69,6 +69,13 @@ impl HealthMonitor {
             let rival = Finding::new(Bad, "Writes will be lost: two servers take writes for the same data.");
             state.findings.push(rival.because(why).next("Stop one of the two."));
         }
+        if let Some(why) = self.log.rejection() {
+            let rejected =
+                Finding::new(Warn, "Writes may be lost: the old primary may still take writes.").because(why);
+            state.findings.push(
+                rejected.next("Stop it, or give both servers the same peer key and trusted certificates."),
+            );
+        }
         if let Some(why) = self.stuck_thread() {
             let stuck = Finding::new(Bad, "Requests hang: a thread of this server is stuck.").because(why);
             let stuck =
@@ -223,10 +230,7 @@ impl HealthMonitor {
 
     /// The words before the command that promotes a read replica whose primary does not answer.
     fn advice_without_primary(&self) -> String {
-        let term = self.storage.engine.stats().appended.term();
-        if let Some(Successor { at, .. }) =
-            self.topology.successor().filter(|successor| successor.term > term)
-        {
+        if let Some(Successor { at, .. }) = self.topology.pending_successor() {
             return format!(
                 "{at} has announced its promotion. If it takes writes, restart this replica with --replica-of {at}. Only if no \
                  server does, promote this replica:"

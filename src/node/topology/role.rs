@@ -304,9 +304,19 @@ impl Topology {
         Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.left.is_some())
     }
 
+    /// Whether this node was promoted, and its old primary has confirmed that. Reads a file.
+    pub(crate) fn is_promotion_confirmed(&self) -> Result<bool> {
+        Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.left_knows)
+    }
+
+    /// Records that a server at the address of the old primary rejects this node. `/health` warns for a while.
+    pub(crate) fn note_rejection(&self, why: &str) {
+        self.log.replication.rejection.note(self.storage.monotonic(), why);
+    }
+
     /// Records that another server takes writes for the same data. `/health` warns for a while.
     pub fn note_rival(&self, why: &str) {
-        self.log.replication.note_rival(self.storage.monotonic(), why);
+        self.log.replication.rival.note(self.storage.monotonic(), why);
     }
 
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.

@@ -147,6 +147,69 @@ fn a_running_old_primary_finds_a_successor_that_does_not_know_its_address() {
 }
 
 #[test]
+fn a_running_old_primary_follows_the_successor_that_a_late_replica_names() {
+    let mut old = Node::start(&[]);
+    let [mut new, mut witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&new, &witness));
+    old.kill();
+    new.run("promote").is(0, &[]);
+    new.kill();
+    witness.kill();
+    old.serve();
+    witness.serve();
+    eventually(|| old.info("role") == "slave");
+}
+
+#[test]
+fn a_replica_that_was_down_during_a_promotion_finds_the_successor_and_names_it() {
+    let mut old = Node::start(&[]);
+    let [mut new, mut witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&witness, &new));
+    // This write keeps the old primary, and so the witness, from receiving the new term.
+    new.kill();
+    old.put("diverged", b"1");
+    witness.kill();
+    old.kill();
+    new.serve();
+    new.run("promote").is(0, &[]);
+    witness.serve();
+    eventually(|| role_file(&witness).contains("successor"));
+    new.kill();
+    starts_as_replica_of(&mut old, &new);
+
+    // Otherwise the witness would stop an independent copy of the old primary.
+    new.serve();
+    eventually(|| !role_file(&witness).contains("successor"));
+}
+
+#[test]
+fn a_successor_warns_while_its_old_primary_has_another_peer_key() {
+    let mut old = Site::with(Security::Keys).start("old", &[]);
+    let new = replica_of(&old);
+    old.kill();
+    new.run("promote").is(0, &[]);
+    old.variables.push(("EMBERKEEP_PEER_KEY".into(), "another-key-of-the-peers".into()));
+    old.serve();
+    eventually(|| new.health().contains("the old primary may still take writes"));
+    new.run("status").is(4, &["the old primary may still take writes", "401"]);
+}
+
+#[test]
+fn an_old_primary_is_not_promoted_beside_a_successor_that_has_moved() {
+    let mut old = Node::start(&[]);
+    let [mut new, witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&new, &witness));
+    old.kill();
+    new.run("promote").is(0, &[]);
+    new.kill();
+    starts_as_replica_of(&mut old, &new);
+    new.renumber();
+    new.serve();
+    new.says("knows that this node is its successor");
+    old.run("promote --force").is(2, &["takes writes for this data"]);
+}
+
+#[test]
 fn an_old_primary_asks_the_end_of_its_chain() {
     for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
         let mut old = Site::with(security).start("old", flags);

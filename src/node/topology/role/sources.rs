@@ -95,6 +95,11 @@ impl Topology {
         self.sources.lock().successor.clone()
     }
 
+    /// The [`successor`](Self::successor), unless this replica has received its term.
+    pub(crate) fn pending_successor(&self) -> Option<Successor> {
+        self.successor().filter(|successor| successor.term > self.storage.engine.stats().appended.term())
+    }
+
     /// # Errors
     /// `Io`: the successor is known only until a restart.
     pub(crate) fn remember_successor(&self, successor: Successor) -> Result<()> {
@@ -105,12 +110,10 @@ impl Topology {
         })
     }
 
-    /// Forgets a successor that would have replaced a primary of this term.
-    ///
     /// # Errors
-    /// `Io`: it returns with a restart.
-    pub(crate) fn forget_successor_after(&self, term: u64) -> Result<()> {
-        self.update_stored(|known| drop(known.successor.take_if(|successor| successor.term > term)))
+    /// `Io`: the successor returns with a restart.
+    pub(crate) fn forget_successor(&self, successor: &Successor) -> Result<()> {
+        self.update_stored(|known| drop(known.successor.take_if(|known| known == successor)))
     }
 
     fn update_stored(&self, change: impl FnOnce(&mut StoredSources)) -> Result<()> {

@@ -1,0 +1,206 @@
+//! The search for a successor during the startup: before the data is loaded, and again after a long load.
+//!
+//! A successor that the primary cannot ask sends a [`Notice`]. A node that was promoted itself sends one meanwhile.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::vfs::Vfs;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    AGAIN, is_same,
+    search::{History, POLL, ask_all},
+};
+use crate::{
+    node::{
+        error::{Code, Error, Result},
+        replication::{Names, show_id},
+        role::{Decision, sources::StoredSources},
+    },
+    replication::peer::Peer,
+    sync::Mutex,
+};
+
+/// The search is repeated if the data takes longer than this to load.
+const LONG_LOAD: Duration = Duration::from_secs(1);
+
+/// The message of a promoted node to its old primary.
+#[derive(Clone, Debug)]
+pub(crate) struct Notice {
+    pub successor: Address,
+    /// The id of the data set, in hexadecimal.
+    pub data_set: String,
+    /// The term that the promotion has begun.
+    pub term: u64,
+}
+
+/// The search for a successor. The port that answers during the startup shares it.
+#[derive(Debug, Default)]
+pub(crate) struct Search {
+    stage: Mutex<Stage>,
+    /// `None` before the search, or if there is no node to ask or to inform.
+    known: Mutex<Option<Known>>,
+    /// The sender of a valid notice.
+    noticed: Mutex<Option<Address>>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Stage {
+    #[default]
+    NotNeeded,
+    Asking,
+    /// The search before the load has found no successor at this time.
+    Loading(Instant),
+    /// No further search follows.
+    Loaded,
+}
+
+/// What the directory says before it is opened.
+#[derive(Clone, Debug)]
+struct Known {
+    own: History,
+    /// The only successors to accept a notice from. `None`: any, because a sender has proven the peer key.
+    senders: Option<Vec<Address>>,
+    /// If this node was promoted itself: the nodes that may not know yet.
+    uninformed: Vec<Address>,
+}
+
+/// A server that is starting as a primary.
+pub(crate) struct Primary<'a> {
+    pub vfs: &'a Arc<dyn Vfs>,
+    pub data_dir: &'a Path,
+    pub key: Option<&'a PeerKey>,
+    /// Recognises the addresses of this server.
+    pub is_own: &'a dyn Fn(&Address) -> bool,
+}
+
+/// Asks the replicas of this primary whether one of them was promoted while it was down, or while it loaded its data. Returns the
+/// node to follow. `is_own` recognises the addresses of this node.
+///
+/// # Errors
+/// `Io` or `Unsupported` if the file `ROLE` cannot be read.
+pub fn find_successor(
+    vfs: &Arc<dyn Vfs>,
+    data_dir: &Path,
+    key: Option<&PeerKey>,
+    is_own: impl Fn(&Address) -> bool,
+) -> Result<Option<Address>> {
+    Search::default().run(&Primary { vfs, data_dir, key, is_own: &is_own })
+}
+
+impl Search {
+    /// Returns the node to follow.
+    ///
+    /// # Errors
+    /// `Io` or `Unsupported` if the file `ROLE` cannot be read.
+    pub fn before_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+        let found = self.run(primary)?;
+        let mut stage = self.stage.lock();
+        *stage = match (*stage, &found) {
+            (Stage::Asking, None) => Stage::Loading(Instant::now()),
+            _ => Stage::NotNeeded,
+        };
+        Ok(found)
+    }
+
+    /// As [`before_load`](Self::before_load), if the load was long. Meanwhile a replica could be promoted without force.
+    pub fn after_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+        let was_long = {
+            let mut stage = self.stage.lock();
+            let Stage::Loading(since) = *stage else { return Ok(None) };
+            *stage = Stage::Loaded;
+            since.elapsed() > LONG_LOAD
+        };
+        if was_long { self.run(primary) } else { Ok(None) }
+    }
+
+    /// Whether this server could take writes without noticing a promotion that begins now.
+    pub fn may_miss_promotion(&self) -> bool {
+        match *self.stage.lock() {
+            Stage::NotNeeded => false,
+            Stage::Loading(since) => since.elapsed() <= LONG_LOAD,
+            Stage::Asking | Stage::Loaded => true,
+        }
+    }
+
+    /// Records the notice of a peer, if that has replaced this server. A sender repeats its notice.
+    pub fn receive(&self, Notice { successor, data_set, term }: Notice) {
+        if let Some(Known { own, senders, .. }) = &*self.known.lock()
+            && data_set == show_id(own.data_set)
+            && term > own.term
+            && senders.as_ref().is_none_or(|senders| senders.contains(&successor))
+        {
+            *self.noticed.lock() = Some(successor);
+        }
+    }
+
+    /// The successor that has sent a notice.
+    pub fn noticed(&self) -> Option<Address> {
+        self.noticed.lock().clone()
+    }
+
+    fn run(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+        let Decision { mut replicas, left, left_knows, .. } =
+            Decision::load(&**primary.vfs, primary.data_dir)?;
+        let left = left.filter(|_| !left_knows);
+        // Without a peer key any local process can send a notice, and the API keys are not loaded yet.
+        let senders = primary.key.is_none().then(|| replicas.clone());
+        // Both would wait for each other.
+        replicas.retain(|replica| !left.as_ref().is_some_and(|left| is_same(replica, left)));
+        let mut uninformed = Vec::from_iter(left);
+        if !replicas.is_empty() {
+            *self.stage.lock() = Stage::Asking;
+        } else if uninformed.is_empty() {
+            return Ok(None);
+        }
+        let Some(own) = History::of(primary.vfs.clone(), primary.data_dir) else { return Ok(None) };
+        if !uninformed.is_empty() {
+            uninformed.extend(
+                StoredSources::load(&**primary.vfs, primary.data_dir).sources.unwrap_or_default().nodes,
+            );
+            uninformed.retain(|at| !(primary.is_own)(at));
+        }
+        *self.known.lock() = Some(Known { own, senders, uninformed });
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|e| Error::new(Code::Io, format!("cannot start a runtime: {e}")))?;
+        let found = runtime.block_on(async {
+            tokio::select! {
+                found = ask_all(own, replicas, primary.key, primary.is_own) => found,
+                successor = once_there(|| self.noticed()) => Some(successor),
+            }
+        });
+        // The look-up of a host name may still run.
+        runtime.shutdown_background();
+        if let Some(found) = &found {
+            tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
+        }
+        Ok(found)
+    }
+
+    /// Informs the old primary while a promoted node loads its data. Otherwise that primary would take writes for that long.
+    pub async fn inform_old_primary(&self, names: &Names, key: Option<&PeerKey>) {
+        let Known { own, uninformed, .. } = once_there(|| self.known.lock().clone()).await;
+        let inform = |at| async move {
+            let peer = Peer::new(at, key.cloned());
+            while peer.status_as_successor(names, own.data_set, own.term).await.is_err()
+                || peer.succeed_by_id(names, own.data_set, own.term).await.is_err()
+            {
+                sleep(AGAIN).await;
+            }
+        };
+        join_all(uninformed.into_iter().map(inform)).await;
+    }
+}
+
+async fn once_there<T>(get: impl Fn() -> Option<T>) -> T {
+    loop {
+        if let Some(value) = get() {
+            return value;
+        }
+        sleep(POLL).await;
+    }
+}
