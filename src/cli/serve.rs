@@ -263,9 +263,12 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime.spawn(node.access().clone().confirm_logins().boxed());
     runtime.spawn(node.access().hold_until_first_contact().boxed());
     drop(stop(recovering));
-    if let Some(successor) = loading.search.noticed().filter(|_| is_attached && node.role() == Role::Primary)
+    // This node may have found its successor by itself meanwhile.
+    if let Some(successor) = loading.search.noticed().filter(|_| is_attached)
+        && let Err(error) = node.hand_over(successor)
+        && node.role() == Role::Primary
     {
-        node.hand_over(successor)?;
+        return Err(error.into());
     }
     let (fsync, dump_file) = (settings.engine.fsync, redis_conf.dump_file.clone());
     if member.is_some() && !config.has_http_threads {

@@ -31,6 +31,7 @@ use super::{
     record::{self, Record},
     rivals, sources,
     status::Status,
+    witness,
 };
 use crate::node::{
     Node,
@@ -103,6 +104,7 @@ async fn run(node: &Node, key: Option<&PeerKey>) {
                 copying = tokio::select! {
                     last = Connection { copying, ..connection }.follow() => last.filter(Copying::has_failed),
                     never = sources::refresh(node, primary, key) => match never {},
+                    never = witness::watch(node, primary, key) => match never {},
                 };
             }
             Order::Lead(left) => {

@@ -23,6 +23,8 @@ use crate::node::{
 
 /// Timeout for the head of a reply, and again for its body.
 const REPLY_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a node waits for the status of one that may be gone.
+pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 /// The longest reply, except for files.
 const REPLY_LEN_MAX: usize = 1 << 20;
 const STATUS: &str = "/v1/log/status";
@@ -367,4 +369,13 @@ impl Peer {
     fn unexpected(&self, what: &str) -> NoReply {
         Refused(Refusal::Other(format!("{} is not a node of this kind: {what}", self.0.address())))
     }
+}
+
+/// As [`Peer::probe`], with the timeout for a node that may be gone.
+pub(super) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
+    in_time(Peer::new(at.clone(), key.cloned()).probe()).await
+}
+
+pub(super) async fn in_time<T>(request: impl Future<Output = Result<T, NoReply>>) -> Result<T, NoReply> {
+    timeout(ANSWERS_WITHIN, request).await.map_err(|elapsed| Lost(elapsed.to_string()))?
 }

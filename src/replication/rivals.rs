@@ -10,10 +10,11 @@ use tokio::time::{sleep, timeout};
 use super::{
     failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY, is_same},
     peer::{
+        ANSWERS_WITHIN,
         NoReply::{self, Lost, NotReady, Refused},
         Peer,
     },
-    sources::{ANSWERS_WITHIN, has_same_data, third_nodes},
+    sources::{has_same_data, third_nodes},
     status::{Extras, Status},
 };
 use crate::node::{

@@ -4,23 +4,21 @@ use std::{convert::Infallible, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{
-    failover::is_same,
-    peer::{
-        NoReply::{self, Lost, Refused},
-        Peer,
-    },
+    peer::{NoReply::Refused, Peer, in_time, status_of},
     status::{Extras, Status},
-    witness,
 };
-use crate::node::{Node, error, replication::show_id, role::sources::Sources, upgrade::FORMAT_OPERATIONS};
+use crate::node::{
+    Node, error,
+    replication::show_id,
+    role::{is_same, sources::Sources},
+    upgrade::FORMAT_OPERATIONS,
+};
 
-/// How long a read replica waits for a source or a sibling.
-pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 /// Pause between two surveys of the sources and siblings.
-const REFRESH_EVERY: Duration = Duration::from_secs(5);
+pub(super) const REFRESH_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of nodes in a survey.
 const NODES_MAX: usize = 256;
 
@@ -87,9 +85,7 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
 
 async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
     let earlier = node.topology().sources().unwrap_or_default().siblings;
-    let Ok((status, extras)) = status_of(followed, key).await else {
-        return witness::find_successor(node, followed, key).await;
-    };
+    let Ok((status, extras)) = status_of(followed, key).await else { return };
     learn(node, followed, &status, &extras);
     if !has_same_data(node, &status) {
         return;
@@ -102,15 +98,6 @@ async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
         note_third_node(node, followed, term, third);
     }
     survey.remember(node, &earlier);
-    witness::check_successor(node, key).await;
-}
-
-pub(super) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
-    in_time(Peer::new(at.clone(), key.cloned()).probe()).await
-}
-
-async fn in_time<T>(request: impl Future<Output = Result<T, NoReply>>) -> Result<T, NoReply> {
-    timeout(ANSWERS_WITHIN, request).await.map_err(|elapsed| Lost(elapsed.to_string()))?
 }
 
 /// The nodes that may have this data, besides this node and the one that it follows.

@@ -103,6 +103,11 @@ impl Status {
         self.role == role_name(Role::Primary)
     }
 
+    /// Whether the node is a primary that replaces no other: the original, a restored backup or another copy.
+    pub(crate) fn is_independent(&self) -> bool {
+        self.is_primary() && !self.was_promoted
+    }
+
     /// The term of the node's last durable frame.
     pub(crate) fn term(&self) -> Option<u64> {
         self.position.parse::<Position>().ok().map(|position| position.lsn.term())

@@ -1,13 +1,17 @@
 //! A read replica keeps the address of a promoted node, and names it to the old primary, which may return while that node is down.
 
+use std::convert::Infallible;
+
 use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
+use tokio::time::sleep;
 
 use super::{
     failover::Notice,
-    sources::{has_same_data, is_own_data_set, status_of, third_nodes, warn_unless_stored},
+    peer::status_of,
+    sources::{REFRESH_EVERY, has_same_data, is_own_data_set, third_nodes, warn_unless_stored},
 };
-use crate::node::{Node, role::sources::Successor};
+use crate::node::{Node, replication::Link, role::sources::Successor};
 
 /// Records the notice of a promoted node.
 pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: Notice) {
@@ -16,8 +20,23 @@ pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: 
     }
 }
 
-/// Asks the siblings while the followed node is silent, because this replica may have missed the announcement of a promotion.
-pub(super) async fn find_successor(node: &Node, followed: &Address, key: Option<&PeerKey>) {
+/// Keeps the successor up to date while this node is to follow `followed`.
+pub(super) async fn watch(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
+    loop {
+        if !node.is_member() {
+            let is_cut_off =
+                node.upstream().is_some_and(|upstream| matches!(upstream.link, Link::Connecting(_)));
+            if is_cut_off {
+                find_successor(node, followed, key).await;
+            }
+            check_successor(node, is_cut_off, key).await;
+        }
+        sleep(REFRESH_EVERY).await;
+    }
+}
+
+/// Asks the siblings, because this replica may have missed the announcement of a promotion.
+async fn find_successor(node: &Node, followed: &Address, key: Option<&PeerKey>) {
     let siblings =
         node.topology().sources().map_or_else(|| third_nodes(node, followed), |sources| sources.siblings);
     let ask = async |at: Address| {
@@ -31,12 +50,14 @@ pub(super) async fn find_successor(node: &Node, followed: &Address, key: Option<
     join_all(siblings.into_iter().map(ask)).await;
 }
 
-/// Forgets a successor whose promotion was interrupted, or whose old primary knows of it.
-pub(super) async fn check_successor(node: &Node, key: Option<&PeerKey>) {
+/// Forgets a successor that has not replaced the primary after all, or whose old primary knows of it.
+async fn check_successor(node: &Node, is_cut_off: bool, key: Option<&PeerKey>) {
     let Some(successor) = node.topology().pending_successor() else { return };
     let Ok((status, extras)) = status_of(&successor.at, key).await else { return };
     let was_interrupted = status.primary.is_some() && status.term().is_some_and(|term| term < successor.term);
-    if was_interrupted || extras.old_primary_knows || !has_same_data(node, &status) {
+    // A replica without a primary keeps a successor, because it must not be promoted beside it.
+    let is_known = extras.old_primary_knows && !is_cut_off;
+    if was_interrupted || is_known || status.is_independent() || !has_same_data(node, &status) {
         warn_unless_stored(node.topology().forget_successor(&successor));
     }
 }

@@ -20,7 +20,6 @@ use crate::{
             set_state::{Guarantee, MemberState, Memory, SetState},
             sizing::Sizing,
         },
-        role::sources::Successor,
     },
     placement::FIRST,
 };
@@ -230,7 +229,7 @@ impl HealthMonitor {
 
     /// The words before the command that promotes a read replica whose primary does not answer.
     fn advice_without_primary(&self) -> String {
-        if let Some(Successor { at, .. }) = self.topology.pending_successor() {
+        if let Some(at) = self.topology.pending_successor().map(|successor| successor.at) {
             return format!(
                 "{at} has announced its promotion. If it takes writes, restart this replica with --replica-of {at}. Only if no \
                  server does, promote this replica:"

@@ -19,9 +19,8 @@ use crate::{
     replication::{
         peer::{
             NoReply::{self, Lost, NotReady, Refused},
-            Peer,
+            Peer, status_of,
         },
-        sources::status_of,
         status::{Extras, Status},
     },
 };
@@ -84,7 +83,9 @@ impl History {
         let named = Address::named(name, at.host()).ok().filter(|named| !is_own(named))?;
         // Its promotion may have been interrupted, which only that node can tell.
         match ask(&named, key).await {
-            Ok(answer) => answer.is_some_and(|(status, _)| self.is_older_than(&status)).then_some(named),
+            Ok(answer) => answer
+                .is_some_and(|(status, _)| self.is_older_than(&status) && !status.is_independent())
+                .then_some(named),
             Err(why) => {
                 tracing::warn!("{named} has announced its promotion to {at}, and cannot be asked: {why}");
                 Some(named)
@@ -98,28 +99,29 @@ impl History {
 pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&PeerKey>) {
     let Some(data_set) = node.engine().data_set().ok().filter(|_| !node.is_member()) else { return };
     let remembered = || node.topology().remembered_replicas().unwrap_or_default();
-    let (mut replicas, mut independent, mut pause) = (remembered(), Vec::new(), POLL);
+    let (mut replicas, mut elsewhere, mut pause) = (remembered(), Vec::new(), POLL);
     loop {
         let own = History { data_set: data_set.id, term: node.stats().appended.term() };
         let connected = node.replication().read_replicas();
-        if connected.iter().any(|at| !replicas.contains(at)) {
+        // A node that never had a replica reads no file.
+        if !replicas.is_empty() || !connected.is_empty() {
             replicas = remembered();
         }
-        independent.retain(|at| replicas.contains(at) && !connected.contains(at));
+        elsewhere.retain(|at| replicas.contains(at) && !connected.contains(at));
         let ask = async |at: Address| {
             let (status, extras) = status_of(&at, key).await.ok()?;
-            // An independent copy may have promotions of its own later.
-            let is_independent = status.is_primary() && !status.was_promoted;
-            Some((
-                own.successor_known_to(&at, &status, &extras, key, &|_| false).await,
-                is_independent.then_some(at),
-            ))
+            let successor = own.successor_known_to(&at, &status, &extras, key, &|_| false).await;
+            // A later promotion in another copy of the data does not concern this node.
+            let is_elsewhere = status.is_independent()
+                || own.is_older_than(&status)
+                || !connected.contains(&at) && is_other_copy(node, head(&at, &status, &extras), key).await;
+            Some((successor, is_elsewhere.then_some(at)))
         };
-        let asked = replicas.iter().filter(|at| !independent.contains(*at)).cloned();
+        let asked = replicas.iter().filter(|at| !elsewhere.contains(*at)).cloned();
         let mut answers = FuturesUnordered::from_iter(asked.map(ask));
         while let Some(answer) = answers.next().await {
-            let (successor, copy) = answer.unwrap_or_default();
-            independent.extend(copy);
+            let (successor, other) = answer.unwrap_or_default();
+            elsewhere.extend(other);
             match successor.map(|successor| node.hand_over(successor)) {
                 Some(Ok(_)) => return,
                 Some(Err(error)) => {
@@ -145,11 +147,12 @@ pub(super) async fn ask_all(
         let unknown =
             |why: &NoReply| tracing::info!("this server cannot ask {at} whether it was promoted: {why}");
         let (status, extras) = ask(&at, key).await.inspect_err(unknown).ok()??;
-        let head = extras.head.as_ref().or(status.primary.as_ref()).filter(|_| own.is_older_than(&status));
-        let head = head.and_then(|name| Address::named(name, at.host()).ok());
-        let successor = own.successor_known_to(&at, &status, &extras, key, is_own).await;
         // A replica may have been told to follow this node, although it cannot.
-        Some((successor, head.filter(|head| !is_own(head))))
+        Some(match head(&at, &status, &extras).filter(|head| own.is_older_than(&status) && !is_own(head)) {
+            // The successor that this replica names may have been replaced in turn.
+            Some(head) => (None, Some(head)),
+            None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
+        })
     };
     let (mut answers, mut followed) = (FuturesUnordered::from_iter(replicas.into_iter().map(ask)), None);
     while let Some(answer) = answers.next().await {
@@ -159,6 +162,18 @@ pub(super) async fn ask_all(
         }
     }
     followed
+}
+
+/// The first node of the chain of the read replica `at`.
+fn head(at: &Address, status: &Status, extras: &Extras) -> Option<Address> {
+    Address::named(extras.head.as_ref().or(status.primary.as_ref())?, at.host()).ok()
+}
+
+async fn is_other_copy(node: &Node, at: Option<Address>, key: Option<&PeerKey>) -> bool {
+    let Some(at) = at else { return false };
+    status_of(&at, key)
+        .await
+        .is_ok_and(|(status, extras)| status.is_independent() && extras.run_id != node.run_id())
 }
 
 /// `None` if the node has no data.

@@ -113,7 +113,7 @@ impl Search {
             *stage = Stage::Loaded;
             since.elapsed() > LONG_LOAD
         };
-        if was_long { self.run(primary) } else { Ok(None) }
+        if was_long { self.run(primary) } else { Ok(self.noticed()) }
     }
 
     /// Whether this server could take writes without noticing a promotion that begins now.

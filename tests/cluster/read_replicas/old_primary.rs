@@ -1,6 +1,6 @@
 //! A replaced primary that starts with its old flags: it takes no write while any node can tell it of the promotion.
 
-use std::net::TcpListener;
+use std::{fs, net::TcpListener};
 
 use super::{
     FORMAT_3, has_stored, replica_of, restart_without, role_file, run_trusting, unverifiable_replica_of,
@@ -19,6 +19,12 @@ fn starts_as_replica_of(node: &mut Node, successor: &Node) {
 fn notice_to(primary: &Node, port: u16) -> String {
     let status = primary.json("/v1/log/status");
     format!("/v1/log/status?successor=:{port}&data_set={}&term=1", status["data_set"].as_str().unwrap())
+}
+
+fn make_independent(node: &mut Node) {
+    node.kill();
+    fs::remove_file(node.data_dir.join("ROLE")).unwrap();
+    node.set_flags(&[]).serve();
 }
 
 /// Keeps the startup of the primary of `replica` waiting for 10 s, or until the listener is dropped.
@@ -91,22 +97,22 @@ fn a_replica_whose_promotion_was_refused_does_not_replace_the_primary() {
 }
 
 #[test]
-fn a_promotion_that_was_interrupted_after_its_announcement_does_not_replace_the_primary() {
+fn an_announced_successor_is_forgotten_once_it_answers_as_a_replica() {
     budget::reserve(4);
     let mut primary = Node::start(&[]);
     let [mut interrupted, middle] = [(); 2].map(|()| replica_of(&primary));
     let end = replica_of(&middle);
     let notice = notice_to(&primary, interrupted.http.port());
     primary.kill();
+    interrupted.signal("STOP");
     for witness in [&middle, &end] {
         witness.json(&notice);
         assert!(role_file(witness).contains("successor"));
     }
-    primary.serve();
-    assert_eq!(primary.info("role"), "master");
+    interrupted.signal("CONT");
     eventually(|| [&middle, &end].iter().all(|witness| !role_file(witness).contains("successor")));
     interrupted.kill();
-    primary.restart();
+    primary.serve();
     assert_eq!(primary.info("role"), "master");
 }
 
@@ -207,6 +213,62 @@ fn an_old_primary_is_not_promoted_beside_a_successor_that_has_moved() {
     new.serve();
     new.says("knows that this node is its successor");
     old.run("promote --force").is(2, &["takes writes for this data"]);
+}
+
+#[test]
+fn an_old_primary_prefers_the_node_that_its_replica_follows_to_a_retired_successor() {
+    budget::reserve(4);
+    let mut old = Node::start(&[]);
+    let [mut retired, witness] = [(); 2].map(|()| replica_of(&old));
+    eventually(|| has_stored(&retired, &witness));
+    eventually(|| retired.json("/v1/log/status")["position"] == old.json("/v1/log/status")["position"]);
+    old.kill();
+    retired.run("promote").is(0, &[]);
+    let new = replica_of(&retired);
+    new.run("promote").is(0, &[]);
+    retired.kill();
+    new.put("after", b"1");
+    assert_eq!(witness.say(&format!("REPLICAOF 127.0.0.1 {}", new.resp.port())), "+OK");
+    eventually(|| witness.get("after").is_some());
+    starts_as_replica_of(&mut old, &new);
+}
+
+#[test]
+fn a_successor_that_was_made_an_independent_copy_does_not_replace_the_primary() {
+    let mut primary = Node::start(&[]);
+    let [mut copy, witness] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&copy, &witness));
+    primary.kill();
+    copy.run("promote").is(0, &[]);
+    make_independent(&mut copy);
+    primary.serve();
+    assert_eq!(primary.info("role"), "master");
+    eventually(|| !role_file(&witness).contains("successor"));
+}
+
+#[test]
+fn a_running_primary_ignores_a_promotion_among_the_replicas_of_an_independent_copy() {
+    let primary = Node::start(&[]);
+    let mut moved = replica_of(&primary);
+    let mut copy = replica_of(&primary);
+    eventually(|| moved.json("/v1/log/status")["position"] == copy.json("/v1/log/status")["position"]);
+    make_independent(&mut copy);
+    moved.set_flags(&["--replica-of", &copy.url()]).restart();
+    // Only the primary knows this address, and calls it once in each round.
+    let clock = TcpListener::bind("127.0.0.1:0").unwrap();
+    let data_set = primary.json("/v1/log/status")["data_set"].clone();
+    let (port, data_set) = (clock.local_addr().unwrap().port(), data_set.as_str().unwrap());
+    primary.json(&format!("/v1/log/status?replica=:{port}&data_set={data_set}"));
+    clock.set_nonblocking(true).unwrap();
+    let await_whole_round = || {
+        for _ in 0..2 {
+            eventually(|| clock.accept().is_ok() || primary.info("role") != "master");
+        }
+    };
+    await_whole_round();
+    moved.insist("POST", "/v1/promote", b"");
+    await_whole_round();
+    assert_eq!(primary.info("role"), "master");
 }
 
 #[test]
