@@ -303,6 +303,7 @@ impl Cluster {
             let reported = self.report_to_first(placement, join).await;
             self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
+            self.node.topology().note_report();
             self.confirm_map().await?;
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.topology().is_fenced()) else {

@@ -19,7 +19,10 @@ use super::{
     peer::{NoReply::Refused, Peer},
 };
 pub use crate::node::role::is_same;
-use crate::node::{Node, replication::show_id};
+use crate::{
+    node::{Node, replication::show_id},
+    placement::FIRST,
+};
 
 /// Pause between two calls of a promoted node to its old primary or its siblings.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
@@ -41,13 +44,17 @@ pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>)
     }
 }
 
-/// Returns whether that node has confirmed.
+/// Returns whether that node needs no further notice.
 async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let peer = Peer::new(left.clone(), key);
     let Ok(data_set) = node.engine().data_set() else { return false };
     let mut told = String::new();
     let own_run = node.engine().runs().last().map(|(id, _)| show_id(*id));
     loop {
+        // The original stays in service, and would follow this node after a restart. The first set has no other that decides.
+        if node.topology().is_refused() && node.placement().is_some_and(|placement| placement.own != FIRST) {
+            return true;
+        }
         let term = node.stats().appended.term();
         let answer = match peer.status_as_successor(node.names(), data_set.id, term).await {
             // That node follows this one, or is this one: it may have moved to the address of its old primary.
@@ -64,6 +71,7 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
                 tracing::info!("{left} knows that this node is its successor");
                 return true;
             }
+            Err(Refused(Refusal::Fork(_))) if node.topology().is_refused() => return true,
             Err(Refused(Refusal::Fork(why))) => {
                 node.topology().note_rival(&why);
                 why

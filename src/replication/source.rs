@@ -101,7 +101,9 @@ impl Source {
         };
         // Read after the role. Otherwise a node that has just been promoted could look like an independent copy.
         let node = self.node.clone();
-        Ok(Status { was_promoted: run_blocking(move || node.topology().was_promoted()).await?, ..status })
+        let was_promoted = run_blocking(move || node.topology().was_promoted()).await?;
+        // A node that its cluster has refused replaces no other.
+        Ok(Status { was_promoted: was_promoted && !self.node.topology().is_refused(), ..status })
     }
 
     /// The description of the last snapshot, which is kept from now on until no node has fetched from it for a while. If it

@@ -15,7 +15,9 @@ use crate::node::{Node, replication::Link, role::sources::Successor};
 
 /// Records the notice of a promoted node.
 pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: Notice) {
-    if node.upstream().is_some() && is_own_data_set(node, &data_set) {
+    // In a cluster the map decides, and it may refuse that node.
+    let has_other_sets = node.placement().is_some_and(|placement| placement.map.sets.len() > 1);
+    if node.upstream().is_some() && !has_other_sets && is_own_data_set(node, &data_set) {
         warn_unless_stored(node.topology().remember_successor(Successor { at: successor, term }));
     }
 }

@@ -26,7 +26,7 @@ use super::Topology;
 use crate::node::{
     error::{Code, Error, Result},
     export::NewFile,
-    replication::{Order, show_id},
+    replication::{Link, Order, Upstream, show_id},
 };
 
 /// Why two nodes do not form a replica set.
@@ -385,7 +385,21 @@ impl Topology {
             return Err(Error::new(Code::Fork, what));
         }
         if self.log.role() == Role::Replica {
-            return Ok(());
+            return match self.log.upstream() {
+                Some(Upstream { primary, follows: None, link: Link::Following, .. })
+                    if !is_same(&primary, &successor) =>
+                {
+                    Err(Error::new(
+                        Code::Fork,
+                        format!("this node follows {primary}, which takes writes too"),
+                    ))
+                }
+                _ => Ok(()),
+            };
+        }
+        if self.is_in_service() {
+            let what = "this node still serves its cluster, which does not replace it: stop one of the two";
+            return Err(Error::new(Code::Fork, what));
         }
         let own = self.storage.engine.stats().appended.term();
         if term <= own {

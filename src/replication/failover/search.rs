@@ -122,7 +122,10 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
         while let Some(answer) = answers.next().await {
             let (successor, other) = answer.unwrap_or_default();
             elsewhere.extend(other);
-            match successor.map(|successor| node.hand_over(successor)) {
+            match successor
+                .filter(|_| !node.topology().is_in_service())
+                .map(|successor| node.hand_over(successor))
+            {
                 Some(Ok(_)) => return,
                 Some(Err(error)) => {
                     tracing::error!("this server was replaced, and cannot step down: {error}")

@@ -111,6 +111,29 @@ fn the_verdict_of_a_replica_names_the_sibling_that_has_announced_its_promotion()
 }
 
 #[test]
+fn health_warns_when_the_old_primary_follows_another_promoted_replica() {
+    let mut primary = Node::start(&[]);
+    let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| first.json("/v1/log/status")["position"] == primary.json("/v1/log/status")["position"]);
+    second.kill();
+    primary.kill();
+    first.run("promote").is(0, &[]);
+    // Neither of the two knows the address of the other.
+    first.kill();
+    second.renumber();
+    second.serve();
+    second.run("promote").is(0, &[]);
+    second.kill();
+    first.renumber();
+    first.serve();
+    primary.set_flags(&["--replica-of", &first.url()]).serve();
+    primary.says("this replica follows");
+    second.renumber();
+    second.serve();
+    eventually(|| second.health().contains("another server takes writes"));
+}
+
+#[test]
 fn a_replica_is_not_promoted_beside_a_sibling_that_joined_after_its_last_survey() {
     for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
         let mut primary = Site::with(security).start("primary", flags);
