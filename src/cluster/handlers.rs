@@ -440,7 +440,6 @@ impl Cluster {
         }
         if known.is_some() {
             self.heard.lock().insert(number, Instant::now());
-            self.node.topology().note_report();
         }
         // Any other answer would vouch for a map that may be stale.
         if self.node.topology().is_fenced() {

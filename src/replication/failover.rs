@@ -16,7 +16,10 @@ pub(crate) use self::startup::{Notice, Primary, Search};
 pub use self::{search::History, startup::find_successor};
 use super::{
     follower::Refusal,
-    peer::{NoReply::Refused, Peer},
+    peer::{
+        NoReply::{Lost, Refused},
+        Peer,
+    },
 };
 pub use crate::node::role::is_same;
 use crate::{
@@ -51,10 +54,6 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let mut told = String::new();
     let own_run = node.engine().runs().last().map(|(id, _)| show_id(*id));
     loop {
-        // The original stays in service, and would follow this node after a restart. The first set has no other that decides.
-        if node.topology().is_refused() && node.placement().is_some_and(|placement| placement.own != FIRST) {
-            return true;
-        }
         let term = node.stats().appended.term();
         let answer = match peer.status_as_successor(node.names(), data_set.id, term).await {
             // That node follows this one, or is this one: it may have moved to the address of its old primary.
@@ -71,7 +70,9 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
                 tracing::info!("{left} knows that this node is its successor");
                 return true;
             }
+            // The cluster keeps the original. Further notices would make that follow this node after a restart.
             Err(Refused(Refusal::Fork(_))) if node.topology().is_refused() => return true,
+            Err(Lost(_)) if is_refused_by_first_set(node) => return true,
             Err(Refused(Refusal::Fork(why))) => {
                 node.topology().note_rival(&why);
                 why
@@ -86,4 +87,8 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
         }
         sleep(AGAIN).await;
     }
+}
+
+fn is_refused_by_first_set(node: &Node) -> bool {
+    node.topology().is_refused() && node.placement().is_some_and(|placement| placement.own != FIRST)
 }

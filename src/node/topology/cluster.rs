@@ -51,8 +51,8 @@ const REPLACED_CHECKS: u32 = 6;
 const REPLACED_POLL: Duration = Duration::from_millis(250);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
-/// A longer pause between two reports interrupts the service of a set. Meanwhile a replica may have been promoted.
-const REPORT_GAP_MAX: Duration = Duration::from_secs(10);
+/// A longer pause between two reports interrupts the service of a set. Meanwhile a promoted replica may have replaced it.
+const REPORT_GAP_MAX: Duration = Duration::from_secs(5);
 /// A promoted replica has this long to inform a set that has returned.
 const IN_SERVICE_AFTER: Duration = Duration::from_secs(5);
 /// How long `/health` warns of a set that is too small. Such a set tries again within this time.
@@ -80,7 +80,7 @@ pub struct ClusterState {
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
-    /// The first and the latest time of an unbroken series of reports between this set and another.
+    /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
     reports: RwLock<Option<(Duration, Duration)>>,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
@@ -265,7 +265,7 @@ impl Topology {
         refuse_if_fenced(self.is_fenced())
     }
 
-    /// Records that the first set has accepted a report: one of this set, or, if this is the first set, one of another.
+    /// Records that the first set has accepted a report: one of this set, or, if this is the first set, those of all others.
     pub(crate) fn note_report(&self) {
         let (now, mut reports) = (self.storage.monotonic(), self.cluster.reports.write());
         let unbroken = reports.filter(|(_, latest)| now.saturating_sub(*latest) < REPORT_GAP_MAX);
@@ -275,7 +275,7 @@ impl Topology {
     /// Whether the other sets send their writes to this node. It then steps down for no promoted replica, which would lack them.
     pub(crate) fn is_in_service(&self) -> bool {
         let Some((first, latest)) = *self.cluster.reports.read() else { return false };
-        latest - first >= IN_SERVICE_AFTER
+        latest.saturating_sub(first) >= IN_SERVICE_AFTER
             && self.storage.uptime_since(latest) < REPORT_GAP_MAX
             && !self.is_refused()
     }

@@ -98,6 +98,7 @@ impl History {
 /// the address of this node.
 pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&PeerKey>) {
     let Some(data_set) = node.engine().data_set().ok().filter(|_| !node.is_member()) else { return };
+    let is_in_service = || node.topology().is_in_service();
     let remembered = || node.topology().remembered_replicas().unwrap_or_default();
     let (mut replicas, mut elsewhere, mut pause) = (remembered(), Vec::new(), POLL);
     loop {
@@ -117,20 +118,16 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
                 || !connected.contains(&at) && is_other_copy(node, head(&at, &status, &extras), key).await;
             Some((successor, is_elsewhere.then_some(at)))
         };
-        let asked = replicas.iter().filter(|at| !elsewhere.contains(*at)).cloned();
+        let asked = replicas.iter().filter(|at| !is_in_service() && !elsewhere.contains(*at)).cloned();
         let mut answers = FuturesUnordered::from_iter(asked.map(ask));
         while let Some(answer) = answers.next().await {
             let (successor, other) = answer.unwrap_or_default();
-            elsewhere.extend(other);
-            match successor
-                .filter(|_| !node.topology().is_in_service())
-                .map(|successor| node.hand_over(successor))
-            {
+            match successor.filter(|_| !is_in_service()).map(|successor| node.hand_over(successor)) {
                 Some(Ok(_)) => return,
                 Some(Err(error)) => {
                     tracing::error!("this server was replaced, and cannot step down: {error}")
                 }
-                None => {}
+                None => elsewhere.extend(other),
             }
         }
         // Short at first, because a replica may have missed the startup by a moment.

@@ -39,8 +39,8 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
             replica.health().contains(REFUSED) && replica.request("GET", "/readyz", b"").status == 503
         });
         assert!(put(original, key, "later") < 300);
-        // A set is in service after five seconds.
-        sleep(Duration::from_secs(7));
+        // A set is in service after five seconds of reports.
+        sleep(Duration::from_secs(8));
 
         // The cut ends.
         replica.kill();
