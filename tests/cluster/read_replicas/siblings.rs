@@ -298,7 +298,7 @@ fn health_warns_on_both_sides_when_a_replica_was_promoted_while_its_promoted_sib
         eventually(|| node.health().contains("another server takes writes"));
     }
     // The warning outlasts the search for the old primary, and a restart.
-    primary.serve();
+    primary.set_flags(&["--replica-of", &first.url()]).serve();
     first.says("knows that this node is its successor");
     first.restart();
     eventually(|| first.health().contains("another server takes writes"));
