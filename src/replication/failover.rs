@@ -70,7 +70,7 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
                 tracing::info!("{left} knows that this node is its successor");
                 return true;
             }
-            // The cluster keeps the original. Further notices would make that follow this node after a restart.
+            // The cluster keeps the original. After a restart, the original would obey a further notice and follow this node.
             Err(Refused(Refusal::Fork(_))) if node.topology().is_refused() => return true,
             Err(Lost(_)) if is_refused_by_first_set(node) => return true,
             Err(Refused(Refusal::Fork(why))) => {

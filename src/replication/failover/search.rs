@@ -169,6 +169,7 @@ fn head(at: &Address, status: &Status, extras: &Extras) -> Option<Address> {
     Address::named(extras.head.as_ref().or(status.primary.as_ref())?, at.host()).ok()
 }
 
+/// Whether the server `at` is an independent primary, and not this node under another address.
 async fn is_other_copy(node: &Node, at: Option<Address>, key: Option<&PeerKey>) -> bool {
     let Some(at) = at else { return false };
     status_of(&at, key)

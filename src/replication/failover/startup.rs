@@ -57,7 +57,7 @@ enum Stage {
     Loaded,
 }
 
-/// What the directory says before it is opened.
+/// The facts that the search reads from the log and the file `ROLE`, before the engine opens them.
 #[derive(Clone, Debug)]
 struct Known {
     own: History,
@@ -147,7 +147,7 @@ impl Search {
         let left = left.filter(|_| !left_knows);
         // Without a peer key any local process can send a notice, and the API keys are not loaded yet.
         let senders = primary.key.is_none().then(|| replicas.clone());
-        // Both would wait for each other.
+        // This node and an old primary that does not know of the promotion would wait for each other.
         replicas.retain(|replica| !left.as_ref().is_some_and(|left| is_same(replica, left)));
         let mut uninformed = Vec::from_iter(left);
         if !replicas.is_empty() {
