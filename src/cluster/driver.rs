@@ -332,7 +332,7 @@ impl Cluster {
         let sets = || placement.map.sets.keys().copied();
         let (is_fenced, all_reported) =
             (self.node.topology().is_fenced(), sets().all(|set| is_heard(set) || self.is_lost(set)));
-        if all_reported && sets().any(|set| set != FIRST && is_heard(set)) {
+        if sets().any(|set| set != FIRST && is_heard(set)) {
             self.node.topology().note_report();
         }
         // An old map may lack whole sets, so a restored one waits in any case.

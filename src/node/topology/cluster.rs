@@ -265,7 +265,7 @@ impl Topology {
         refuse_if_fenced(self.is_fenced())
     }
 
-    /// Records that the first set has accepted a report: one of this set, or, if this is the first set, those of all others.
+    /// Records that the first set has accepted a report: one of this set, or, if this is the first set, one of another.
     pub(crate) fn note_report(&self) {
         let (now, mut reports) = (self.storage.monotonic(), self.cluster.reports.write());
         let unbroken = reports.filter(|(_, latest)| now.saturating_sub(*latest) < REPORT_GAP_MAX);

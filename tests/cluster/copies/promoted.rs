@@ -2,7 +2,7 @@
 
 use std::{fs, thread::sleep, time::Duration};
 
-use super::{Live, REFUSED, cut_off_replica, has, promote, put, url};
+use super::{Live, REFUSED, cut_off_replica, has, promote, put, store_own_key, url};
 use crate::support::wait::eventually;
 
 #[test]
@@ -30,8 +30,18 @@ fn the_successor_of_a_lost_first_set_warns_until_the_other_sets_join_it() {
 
 #[test]
 fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_later() {
-    for set in [1, 0] {
+    for (set, has_dead_set) in [(1, false), (0, false), (0, true)] {
         let mut live = Live::start();
+        if has_dead_set {
+            let first = &live.sets[0];
+            let mut third = live.site.start("third", &["--join", &url(first)]);
+            first.wait_status("the moves", |status| {
+                let slots = |set: usize| status["cluster"]["sets"][set]["slots"].as_u64();
+                (0..3).all(|set| matches!(slots(set), Some(5461..=5462)))
+            });
+            third.kill();
+            live.keys = live.sets.each_ref().map(store_own_key);
+        }
         let (original, key) = (&mut live.sets[set], &live.keys[set]);
         let mut replica = cut_off_replica(original, key);
         promote(&replica);
@@ -39,8 +49,8 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
             replica.health().contains(REFUSED) && replica.request("GET", "/readyz", b"").status == 503
         });
         assert!(put(original, key, "later") < 300);
-        // A set is in service after five seconds of reports.
-        sleep(Duration::from_secs(8));
+        // A set is in service after five seconds of reports. The last report of a dead set counts for up to ten.
+        sleep(Duration::from_secs(if has_dead_set { 13 } else { 8 }));
 
         // The cut ends.
         replica.kill();
