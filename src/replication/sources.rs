@@ -23,7 +23,7 @@ pub(super) const REFRESH_EVERY: Duration = Duration::from_secs(5);
 const NODES_MAX: usize = 256;
 
 pub(super) fn has_same_data(node: &Node, status: &Status) -> bool {
-    status.data_set().ok() == node.engine().data_set().ok()
+    is_own_data_set(node, &status.data_set)
 }
 
 pub(crate) fn is_own_data_set(node: &Node, id: &str) -> bool {
@@ -33,10 +33,9 @@ pub(crate) fn is_own_data_set(node: &Node, id: &str) -> bool {
 /// Records the addresses in the status of the followed node.
 pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &Extras) {
     let seen_from_here = |name: &String| Address::named(name, followed.host()).ok();
-    let head = status.primary.as_ref().map(|primary| extras.head.as_ref().unwrap_or(primary));
     node.replication().report(followed, |upstream| {
         upstream.resp = status.resp.as_ref().and_then(seen_from_here);
-        upstream.follows = head.and_then(seen_from_here);
+        upstream.follows = extras.head_of(followed, status);
     });
     // A node with other data knows nothing about the sources of this data.
     if !has_same_data(node, status) {

@@ -73,6 +73,12 @@ impl Extras {
             old_primary_knows,
         }
     }
+
+    /// The first node of the chain of the node `at`, which has sent these fields with `status`. `None` if it follows no node.
+    pub fn head_of(&self, at: &Address, status: &Status) -> Option<Address> {
+        let followed = status.primary.as_ref()?;
+        Address::named(self.head.as_ref().unwrap_or(followed), at.host()).ok()
+    }
 }
 
 impl Status {

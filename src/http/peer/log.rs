@@ -61,16 +61,16 @@ const LEASE_ID_LEN_MAX: usize = 128;
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     app.node.log().refuse_if_removed()?;
     let distrusts_map = app.node.topology().distrusts_map();
-    let (status, more) = match request.uri().query() {
+    let ((status, is_confirmed), more) = match request.uri().query() {
         Some("backup=true") => {
-            app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
+            app.source.status_for_backup().await.map(|(status, more)| ((status, false), Some(more)))?
         }
         Some(query) => {
             let (node, query, host) = (app.node.clone(), query.to_owned(), remote_host(&request));
             run_blocking(move || Ok(note_caller(&node, &query, &host))).await??;
-            (app.source.status().await?, None)
+            (app.source.status_and_confirmation().await?, None)
         }
-        None => (app.source.status().await?, None),
+        None => (app.source.status_and_confirmation().await?, None),
     };
     // A follower that reaches the position in this status trusts the map there.
     if distrusts_map && status.is_primary() {
@@ -89,9 +89,6 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         extras: Extras,
     }
-    let node = app.node.clone();
-    let is_confirmed =
-        status.was_promoted && run_blocking(move || node.topology().is_promotion_confirmed()).await?;
     let extras = Extras::of(&app.node, remote_host(&request), is_confirmed);
     Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
 }

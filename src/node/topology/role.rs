@@ -240,6 +240,14 @@ impl Topology {
         }
     }
 
+    /// Reads the file `ROLE`.
+    ///
+    /// # Errors
+    /// As [`Decision::load`].
+    pub(crate) fn decision(&self) -> Result<Decision> {
+        Decision::load(&*self.storage.vfs, self.storage.data_dir())
+    }
+
     fn decide(&self, decision: Decision) -> Result<()> {
         let _turn = self.deciding.lock();
         let replicas = self.remembered_replicas()?;
@@ -252,7 +260,7 @@ impl Topology {
     /// `Io`.
     pub fn remember_replica(&self, replica: &Address) -> Result<()> {
         let _turn = self.deciding.lock();
-        let mut decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
+        let mut decision = self.decision()?;
         // In a replica set the members elect the primary.
         if self.log.is_member() || decision.replicas.last() == Some(replica) {
             return Ok(());
@@ -285,7 +293,7 @@ impl Topology {
     /// `Io`.
     pub fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
         let _turn = self.deciding.lock();
-        let before = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
+        let before = self.decision()?;
         let mut decision = before.clone();
         let set = decision.membership.as_mut().and_then(|membership| membership.set.as_mut());
         for (id, member) in set.into_iter().flat_map(|set| &mut set.members) {
@@ -301,12 +309,7 @@ impl Topology {
     /// # Errors
     /// `Io`.
     pub fn was_promoted(&self) -> Result<bool> {
-        Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.left.is_some())
-    }
-
-    /// Whether this node was promoted, and its old primary has confirmed that. Reads a file.
-    pub(crate) fn is_promotion_confirmed(&self) -> Result<bool> {
-        Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.left_knows)
+        Ok(self.decision()?.left.is_some())
     }
 
     /// Records that a server at the address of the old primary rejects this node. `/health` warns for a while.
@@ -321,7 +324,7 @@ impl Topology {
 
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
-        let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
+        let decision = self.decision()?;
         self.log.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
         Ok(())
     }
@@ -333,7 +336,7 @@ impl Topology {
     /// `Io`.
     pub fn old_primary_knows(&self) -> Result<()> {
         let _turn = self.deciding.lock();
-        let decision = Decision::load(&*self.storage.vfs, self.storage.data_dir())?;
+        let decision = self.decision()?;
         // Otherwise this node has handed over its role meanwhile.
         if decision.left.is_some() {
             Decision { left_knows: true, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())?;

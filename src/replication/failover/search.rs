@@ -36,7 +36,7 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// How long the start of a primary waits for a replica that is being promoted, which itself waits for silent nodes.
 const PROMOTED_WITHIN: Duration = Duration::from_secs(20);
 /// Pause before a replica is asked again.
-pub(super) const POLL: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 /// Pause before a running primary asks its replicas again.
 const WATCH_EVERY: Duration = Duration::from_secs(5);
 
@@ -115,7 +115,7 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
             // A later promotion in another copy of the data does not concern this node.
             let is_elsewhere = status.is_independent()
                 || own.is_older_than(&status)
-                || !connected.contains(&at) && is_other_copy(node, head(&at, &status, &extras), key).await;
+                || !connected.contains(&at) && is_other_copy(node, extras.head_of(&at, &status), key).await;
             Some((successor, is_elsewhere.then_some(at)))
         };
         let asked = replicas.iter().filter(|at| !is_in_service() && !elsewhere.contains(*at)).cloned();
@@ -148,7 +148,7 @@ pub(super) async fn ask_all(
             |why: &NoReply| tracing::info!("this server cannot ask {at} whether it was promoted: {why}");
         let (status, extras) = ask(&at, key).await.inspect_err(unknown).ok()??;
         // A replica may have been told to follow this node, although it cannot.
-        Some(match head(&at, &status, &extras).filter(|head| own.is_older_than(&status) && !is_own(head)) {
+        Some(match extras.head_of(&at, &status).filter(|head| own.is_older_than(&status) && !is_own(head)) {
             // The successor that this replica names may have been replaced in turn.
             Some(head) => (None, Some(head)),
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
@@ -162,11 +162,6 @@ pub(super) async fn ask_all(
         }
     }
     followed
-}
-
-/// The first node of the chain of the read replica `at`.
-fn head(at: &Address, status: &Status, extras: &Extras) -> Option<Address> {
-    Address::named(extras.head.as_ref().or(status.primary.as_ref())?, at.host()).ok()
 }
 
 /// Whether the server `at` is an independent primary, and not this node under another address.

@@ -7,11 +7,14 @@ use std::{path::Path, sync::Arc, time::Duration};
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::vfs::Vfs;
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{
     AGAIN, is_same,
-    search::{History, POLL, ask_all},
+    search::{History, ask_all},
 };
 use crate::{
     node::{
@@ -41,9 +44,9 @@ pub(crate) struct Notice {
 pub(crate) struct Search {
     stage: Mutex<Stage>,
     /// `None` before the search, or if there is no node to ask or to inform.
-    known: Mutex<Option<Known>>,
+    known: watch::Sender<Option<Known>>,
     /// The sender of a valid notice.
-    noticed: Mutex<Option<Address>>,
+    noticed: watch::Sender<Option<Address>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -127,18 +130,18 @@ impl Search {
 
     /// Records the notice of a peer, if that has replaced this server. A sender repeats its notice.
     pub fn receive(&self, Notice { successor, data_set, term }: Notice) {
-        if let Some(Known { own, senders, .. }) = &*self.known.lock()
+        if let Some(Known { own, senders, .. }) = &*self.known.borrow()
             && data_set == show_id(own.data_set)
             && term > own.term
             && senders.as_ref().is_none_or(|senders| senders.contains(&successor))
         {
-            *self.noticed.lock() = Some(successor);
+            self.noticed.send_replace(Some(successor));
         }
     }
 
     /// The successor that has sent a notice.
     pub fn noticed(&self) -> Option<Address> {
-        self.noticed.lock().clone()
+        self.noticed.borrow().clone()
     }
 
     fn run(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
@@ -162,7 +165,7 @@ impl Search {
             );
             uninformed.retain(|at| !(primary.is_own)(at));
         }
-        *self.known.lock() = Some(Known { own, senders, uninformed });
+        self.known.send_replace(Some(Known { own, senders, uninformed }));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -170,7 +173,7 @@ impl Search {
         let found = runtime.block_on(async {
             tokio::select! {
                 found = ask_all(own, replicas, primary.key, primary.is_own) => found,
-                successor = once_there(|| self.noticed()) => Some(successor),
+                successor = once_there(&self.noticed) => Some(successor),
             }
         });
         // The look-up of a host name may still run.
@@ -183,7 +186,7 @@ impl Search {
 
     /// Informs the old primary while a promoted node loads its data. Otherwise that primary would take writes for that long.
     pub async fn inform_old_primary(&self, names: &Names, key: Option<&PeerKey>) {
-        let Known { own, uninformed, .. } = once_there(|| self.known.lock().clone()).await;
+        let Known { own, uninformed, .. } = once_there(&self.known).await;
         let inform = |at| async move {
             let peer = Peer::new(at, key.cloned());
             while peer.status_as_successor(names, own.data_set, own.term).await.is_err()
@@ -196,11 +199,7 @@ impl Search {
     }
 }
 
-async fn once_there<T>(get: impl Fn() -> Option<T>) -> T {
-    loop {
-        if let Some(value) = get() {
-            return value;
-        }
-        sleep(POLL).await;
-    }
+async fn once_there<T: Clone>(value: &watch::Sender<Option<T>>) -> T {
+    let there = value.subscribe().wait_for(Option::is_some).await.ok().and_then(|there| there.clone());
+    there.expect("the sender outlives the wait")
 }

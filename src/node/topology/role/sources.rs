@@ -61,7 +61,7 @@ impl Topology {
     /// # Errors
     /// `Io`.
     pub(crate) fn remembered_replicas(&self) -> Result<Vec<Address>> {
-        Ok(Decision::load(&*self.storage.vfs, self.storage.data_dir())?.replicas)
+        Ok(self.decision()?.replicas)
     }
 
     /// Keeps the followed node among the sources until `next` has named its own. `next` may be dead, as that of an outdated flag.
