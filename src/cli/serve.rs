@@ -158,7 +158,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     if is_attached
         && let Some(successor) =
             peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), |own| {
-                loading.search.after_load(own)
+                loading.search.after_load(own, &node)
             })?
     {
         node.hand_over(successor)?;

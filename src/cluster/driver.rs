@@ -338,7 +338,7 @@ impl Cluster {
         // An old map may lack whole sets, so a restored one waits in any case.
         let is_confirmed = is_fenced && has_waited && all_reported;
         if is_confirmed || !memory.has_no_rival && memory.begins_round() {
-            self.fence_if_refused(self.check_own_nodes(placement).await).await?;
+            self.fence_if_refused(self.check_own_nodes(&placement.map).await).await?;
             // A silent set may be reporting to a rival that has missed this check.
             memory.has_no_rival = all_reported;
         }
@@ -353,10 +353,9 @@ impl Cluster {
 
     /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:
     /// its set has elected it.
-    async fn check_own_nodes(&self, placement: &Placement) -> Result<()> {
+    pub(super) async fn check_own_nodes(&self, map: &Map) -> Result<()> {
         let own = self.own_nodes().unwrap_or_default();
-        let others =
-            placement.map.nodes(FIRST).iter().filter(|node| own.iter().all(|own| own.http != node.http));
+        let others = map.nodes(FIRST).iter().filter(|node| own.iter().all(|own| own.http != node.http));
         let others: Vec<_> = others.map(|node| &node.http).collect();
         if self.members.is_some() || others.is_empty() {
             return Ok(());

@@ -473,10 +473,21 @@ impl Cluster {
     /// Refuses a newer map that replaces a set which still answers: it comes from a copy.
     async fn check_map(&self, map: &Map) -> Result<()> {
         let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
-        let checks = own.map.sets.iter().filter_map(|(number, known)| {
+        let is_kept = own.own == FIRST && self.outlives_successor(map).await;
+        let checked = own.map.sets.iter().filter(|(number, _)| **number != FIRST || !is_kept);
+        let checks = checked.filter_map(|(number, known)| {
             Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
         });
         join_all(checks).await.into_iter().collect()
+    }
+
+    /// Whether this first set of one node stays in place of the node that a newer `map` lists for it. That one must have stopped
+    /// serving. Its silence alone is not enough, because it may return with writes that this node lacks.
+    async fn outlives_successor(&self, map: &Map) -> bool {
+        let topology = self.node.topology();
+        self.members.is_none()
+            && (topology.is_in_service() || topology.was_promoted().unwrap_or(false))
+            && self.check_own_nodes(map).await.is_ok()
     }
 
     pub(super) fn placement(&self) -> Result<Arc<Placement>> {

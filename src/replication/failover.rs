@@ -2,6 +2,7 @@
 //!
 //! The new primary informs the old one until it steps down. An old primary that starts again also searches for its successor.
 
+mod cluster_map;
 mod search;
 mod startup;
 

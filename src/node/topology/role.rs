@@ -138,6 +138,12 @@ impl Decision {
         self.is_follower() || self.left.is_some()
     }
 
+    /// The replicas that may have replaced this node. An old primary that does not know of this node's promotion is not among them.
+    pub(crate) fn possible_successors(&self) -> Vec<Address> {
+        let left = self.left.as_ref().filter(|_| !self.left_knows);
+        self.replicas.iter().filter(|at| !left.is_some_and(|left| is_same(at, left))).cloned().collect()
+    }
+
     /// The primary to follow. `flag` is the address in `--replica-of`.
     pub fn primary(&self, flag: Option<&Address>) -> Option<Address> {
         match (flag, &self.left) {
@@ -401,6 +407,7 @@ impl Topology {
             };
         }
         if self.is_in_service() {
+            self.note_rival(&format!("the read replica {successor} was promoted, stop one of the two"));
             let what = "this node still serves its cluster, which does not replace it: stop one of the two";
             return Err(Error::new(Code::Fork, what));
         }

@@ -13,11 +13,12 @@ use tokio::{
 };
 
 use super::{
-    AGAIN, is_same,
+    AGAIN,
     search::{History, ask_all},
 };
 use crate::{
     node::{
+        Node,
         error::{Code, Error, Result},
         replication::{Names, show_id},
         role::{Decision, sources::StoredSources},
@@ -108,15 +109,18 @@ impl Search {
         Ok(found)
     }
 
-    /// As [`before_load`](Self::before_load), if the load was long. Meanwhile a replica could be promoted without force.
-    pub fn after_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
-        let was_long = {
-            let mut stage = self.stage.lock();
-            let Stage::Loading(since) = *stage else { return Ok(None) };
-            *stage = Stage::Loaded;
-            since.elapsed() > LONG_LOAD
-        };
-        if was_long { self.run(primary) } else { Ok(self.noticed()) }
+    /// Asks the other sets of the cluster, which only the loaded `node` knows. Then as [`before_load`](Self::before_load), if all
+    /// that took long. Meanwhile a replica could be promoted without force.
+    pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Address>> {
+        let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
+        let own = self.known.borrow().as_ref().map(|known| known.own);
+        if let Some(own) = own
+            && let Some(successor) = self.finish(own.successor_in_maps(node, primary.key, primary.is_own))?
+        {
+            return Ok(Some(successor));
+        }
+        *self.stage.lock() = Stage::Loaded;
+        if since.elapsed() > LONG_LOAD { self.run(primary) } else { Ok(self.noticed()) }
     }
 
     /// Whether this server could take writes without noticing a promotion that begins now.
@@ -145,14 +149,12 @@ impl Search {
     }
 
     fn run(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
-        let Decision { mut replicas, left, left_knows, .. } =
-            Decision::load(&**primary.vfs, primary.data_dir)?;
-        let left = left.filter(|_| !left_knows);
-        // Without a peer key any local process can send a notice, and the API keys are not loaded yet.
-        let senders = primary.key.is_none().then(|| replicas.clone());
+        let decision = Decision::load(&**primary.vfs, primary.data_dir)?;
         // This node and an old primary that does not know of the promotion would wait for each other.
-        replicas.retain(|replica| !left.as_ref().is_some_and(|left| is_same(replica, left)));
-        let mut uninformed = Vec::from_iter(left);
+        let replicas = decision.possible_successors();
+        // Without a peer key any local process can send a notice, and the API keys are not loaded yet.
+        let senders = primary.key.is_none().then_some(decision.replicas);
+        let mut uninformed = Vec::from_iter(decision.left.filter(|_| !decision.left_knows));
         if !replicas.is_empty() {
             *self.stage.lock() = Stage::Asking;
         } else if uninformed.is_empty() {
@@ -166,13 +168,18 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
+        self.finish(ask_all(own, replicas, primary.key, primary.is_own))
+    }
+
+    /// Blocks until the `search` ends or a notice arrives.
+    fn finish(&self, search: impl Future<Output = Option<Address>>) -> Result<Option<Address>> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|e| Error::new(Code::Io, format!("cannot start a runtime: {e}")))?;
         let found = runtime.block_on(async {
             tokio::select! {
-                found = ask_all(own, replicas, primary.key, primary.is_own) => found,
+                found = search => found,
                 successor = once_there(&self.noticed) => Some(successor),
             }
         });

@@ -1,9 +1,9 @@
 //! A read replica is promoted in a cluster. No other set can announce the address of the first one.
 
-use std::{fs, thread::sleep, time::Duration};
+use std::fs;
 
-use super::{Live, REFUSED, cut_off_replica, has, promote, put, store_own_key, url};
-use crate::support::wait::eventually;
+use super::{Live, REFUSED, cut_off_replica, has, map, promote, put, store_own_key, url};
+use crate::support::{Node, ReplyExt, wait::eventually};
 
 #[test]
 fn the_other_sets_find_the_successor_of_the_first_one_after_a_handover() {
@@ -28,19 +28,109 @@ fn the_successor_of_a_lost_first_set_warns_until_the_other_sets_join_it() {
     eventually(|| has(&second, &keys[0], "live") && replica.run("status").code == Some(0));
 }
 
+/// Promotes a read replica of the killed `set`, waits until both maps name it, writes `later` to it, and kills it.
+fn replace_and_kill(live: &mut Live, set: usize) -> Node {
+    let key = &live.keys[set];
+    let mut successor = live.site.start("replica", &["--replica-of", &url(&live.sets[set])]);
+    eventually(|| has(&successor, key, "live"));
+    live.sets[set].kill();
+    promote(&successor);
+    let other = &mut live.sets[1 - set];
+    if set == 0 {
+        other.set_flags(&["--join", &url(&successor)]).restart();
+    }
+    eventually(|| map(other)["sets"][set].to_string().contains(&successor.http.to_string()));
+    eventually(|| put(other, key, "later") < 300);
+    successor.kill();
+    successor
+}
+
+#[test]
+fn a_replaced_set_takes_no_write_while_the_successor_in_the_map_is_down() {
+    for set in [0, 1] {
+        let mut live = Live::start();
+        let mut successor = replace_and_kill(&mut live, set);
+        let (original, key) = (&mut live.sets[set], &live.keys[set]);
+        original.serve();
+        assert!(put(original, key, "lost") >= 400);
+        successor.serve();
+        eventually(|| live.sets.iter().all(|node| has(node, key, "later")));
+    }
+}
+
+#[test]
+fn a_replaced_first_set_steps_down_when_a_set_with_the_later_map_returns() {
+    let mut live = Live::start();
+    let successor = replace_and_kill(&mut live, 0);
+    let [first, second] = &mut live.sets;
+    second.kill();
+    first.serve();
+    second.serve();
+    eventually(|| first.info("role") == "slave" && first.health().contains(&url(&successor)));
+}
+
+#[test]
+fn a_forced_promotion_of_a_replaced_set_survives_a_restart_before_the_map_changes() {
+    for set in [0, 1] {
+        let mut live = Live::start();
+        replace_and_kill(&mut live, set);
+        let [original, other] = live.sets.get_disjoint_mut([set, 1 - set]).unwrap();
+        original.serve();
+        assert_eq!(original.info("role"), "slave");
+        other.kill();
+        live.site.run(&format!("promote --force {}", url(original))).is(0, &[]);
+        original.kill();
+        other.serve();
+        original.serve();
+        assert_eq!(original.info("role"), "master");
+        if set == 0 {
+            other.set_flags(&["--join", &url(original)]).restart();
+        }
+        eventually(|| has(other, &live.keys[set], "live"));
+    }
+}
+
+#[test]
+fn a_first_set_in_service_takes_back_a_set_that_had_joined_its_stopped_successor() {
+    let mut live = Live::start();
+    let _third = add_third_set(&mut live);
+    replace_and_kill(&mut live, 0);
+    let [first, second] = &mut live.sets;
+    second.kill();
+    first.serve();
+    eventually(|| is_in_service(first));
+    second.set_flags(&["--join", &url(first)]).serve();
+    eventually(|| has(second, &live.keys[0], "live") && has(first, &live.keys[1], "live"));
+}
+
+fn add_third_set(live: &mut Live) -> Node {
+    let first = &live.sets[0];
+    let third = live.site.start("third", &["--join", &url(first)]);
+    for node in &live.sets {
+        node.wait_status("the moves", |status| {
+            let slots = |set: usize| status["cluster"]["sets"][set]["slots"].as_u64();
+            (0..3).all(|set| matches!(slots(set), Some(5461..=5462)))
+        });
+    }
+    live.keys = live.sets.each_ref().map(store_own_key);
+    third
+}
+
+/// Sends a notice with a term that is too low, which is refused in any case.
+fn is_in_service(node: &Node) -> bool {
+    let data_set = node.json("/v1/log/status")["data_set"].clone();
+    let notice = format!("/v1/log/successor?http=:1&data_set={}&term=0", data_set.as_str().unwrap());
+    node.request("POST", &notice, b"").text().contains("still serves its cluster")
+}
+
 #[test]
 fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_later() {
     for (set, has_dead_set) in [(1, false), (0, false), (0, true)] {
         let mut live = Live::start();
         if has_dead_set {
-            let first = &live.sets[0];
-            let mut third = live.site.start("third", &["--join", &url(first)]);
-            first.wait_status("the moves", |status| {
-                let slots = |set: usize| status["cluster"]["sets"][set]["slots"].as_u64();
-                (0..3).all(|set| matches!(slots(set), Some(5461..=5462)))
-            });
-            third.kill();
-            live.keys = live.sets.each_ref().map(store_own_key);
+            add_third_set(&mut live).kill();
+            // It forgets the reports of the dead set.
+            live.sets[0].restart();
         }
         let (original, key) = (&mut live.sets[set], &live.keys[set]);
         let mut replica = cut_off_replica(original, key);
@@ -49,8 +139,7 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
             replica.health().contains(REFUSED) && replica.request("GET", "/readyz", b"").status == 503
         });
         assert!(put(original, key, "later") < 300);
-        // A set is in service after five seconds of reports. The last report of a dead set counts for up to ten.
-        sleep(Duration::from_secs(if has_dead_set { 13 } else { 8 }));
+        eventually(|| is_in_service(original));
 
         // The cut ends.
         replica.kill();
@@ -61,6 +150,8 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
         replica.set_flags(&[]).serve();
         eventually(|| fs::read_to_string(&role).unwrap().contains(r#""left_knows":true"#));
         assert_eq!(original.info("role"), "master");
+        let health = original.health();
+        assert!(health.contains(&format!("{} was promoted", url(&replica))), "{health}");
         original.restart();
         assert_eq!(original.info("role"), "master");
         eventually(|| live.sets.iter().all(|node| has(node, key, "later")));
