@@ -44,7 +44,7 @@ use crate::{
     },
     placement::{FIRST, Map, Placement, Slots},
     replica_set::members::Members,
-    replication::status::Status,
+    replication::{failover::successor_in_maps, status::Status},
 };
 
 /// The driver checks for work at least this often.
@@ -73,7 +73,8 @@ pub fn start(
     runtime.spawn(survey(node.clone(), Arc::new(Links::new(key.clone()))).boxed());
     let links = Arc::new(Links::new(key.clone()));
     let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
-    cluster.overview_transport = Arc::new(Links::new(key));
+    cluster.overview_transport = Arc::new(Links::new(key.clone()));
+    cluster.key = key;
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
     node.access().forward_users_by(Arc::<Cluster>::downgrade(&cluster));
@@ -91,7 +92,7 @@ pub fn start(
 pub(super) struct Memory {
     leads_since: Option<Instant>,
     rebalance: Rebalance,
-    /// When this set last reported, or the first one last looked for a rival.
+    /// When this set last began a round of reporting and of looking for a rival.
     round_at: Option<Instant>,
     /// No other node serves the first set.
     has_no_rival: bool,
@@ -297,9 +298,14 @@ impl Cluster {
         // Before the report, which fails while the first set is down.
         let must_yield = self.node.topology().take_wish_to_flush();
         self.watch_frozen(memory, placement);
+        let begins_round = memory.begins_round();
+        // Before the report, which would put this node back in the map if its successor is down.
+        if begins_round && self.step_down_if_replaced().await? {
+            return Ok(());
+        }
         if placement.own == FIRST {
-            self.plan(memory, placement).await?;
-        } else if memory.begins_round() {
+            self.plan(memory, placement, begins_round).await?;
+        } else if begins_round {
             let reported = self.report_to_first(placement, join).await;
             self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
@@ -323,8 +329,24 @@ impl Cluster {
         Ok(())
     }
 
+    /// Follows a read replica that the other sets list in place of this single node. Returns whether there is one.
+    async fn step_down_if_replaced(&self) -> Result<bool> {
+        if self.members.is_some() || self.node.topology().is_in_service() {
+            return Ok(false);
+        }
+        match successor_in_maps(&self.node, self.key.as_ref(), &|_| false).await? {
+            Some(successor) => self.node.hand_over(successor).map(|_| true),
+            None => Ok(false),
+        }
+    }
+
     /// The work of the first set: makes sure that its map is the current one, and then plans moves.
-    async fn plan(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
+    async fn plan(
+        self: &Arc<Self>,
+        memory: &mut Memory,
+        placement: &Placement,
+        begins_round: bool,
+    ) -> Result<()> {
         let is_heard = |set| self.is_heard(set);
         // A new primary waits until all sets have reported. One of them may know a newer map.
         let since = *memory.leads_since.get_or_insert_with(Instant::now);
@@ -337,7 +359,7 @@ impl Cluster {
         }
         // An old map may lack whole sets, so a restored one waits in any case.
         let is_confirmed = is_fenced && has_waited && all_reported;
-        if is_confirmed || !memory.has_no_rival && memory.begins_round() {
+        if is_confirmed || !memory.has_no_rival && begins_round {
             self.fence_if_refused(self.check_own_nodes(&placement.map).await).await?;
             // A silent set may be reporting to a rival that has missed this check.
             memory.has_no_rival = all_reported;

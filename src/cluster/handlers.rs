@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::{Address, slot_of};
+use emberkeep_client::{Address, PeerKey, slot_of};
 use emberkeep_storage::Role;
 use futures_util::future::join_all;
 use tokio::{
@@ -38,6 +38,8 @@ use crate::{
         cluster::ClusterMetadata,
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
+        role::is_same,
+        run_blocking,
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
     placement::{FIRST, Map, Placement, Set},
@@ -60,6 +62,8 @@ pub struct Cluster {
     pub(super) transport: Arc<dyn Transport>,
     /// The overview closes a connection after a short wait, which must not fail other requests.
     pub(super) overview_transport: Arc<dyn Transport>,
+    /// For the requests of a failover, which use no [`Transport`].
+    pub(super) key: Option<PeerKey>,
     /// The runtime of `driver`.
     pub(super) runtime: Handle,
     /// Wakes the driver.
@@ -107,6 +111,7 @@ impl Cluster {
             members,
             overview_transport: transport.clone(),
             transport,
+            key: None,
             runtime,
             news,
             export,
@@ -308,7 +313,13 @@ impl Cluster {
                 Request::CanUpgradeTo(version) => {
                     Ok(Reply::upgraded(self.node.config().check_upgrade(version).await))
                 }
-                Request::Learn(common) => {
+                Request::Learn(mut common) => {
+                    if let Some(own) =
+                        placement.filter(|own| own.own == FIRST && own.map.epoch < common.map.epoch)
+                        && self.has_replaced_first_node(&common.map).await?
+                    {
+                        common.map.report(FIRST, own.map.nodes(FIRST).to_vec());
+                    }
                     self.check_map(&common.map).await?;
                     self.take_over(common).await.map(|()| Reply::Nothing)
                 }
@@ -470,24 +481,23 @@ impl Cluster {
         })
     }
 
+    /// Whether this node was promoted in place of the one that `map` lists for the first set, and that one no longer serves.
+    async fn has_replaced_first_node(&self, map: &Map) -> Result<bool> {
+        let ([listed], None) = (map.nodes(FIRST), &self.members) else { return Ok(false) };
+        let (node, listed) = (self.node.clone(), listed.http.clone());
+        let was_left = move || {
+            Ok(node.topology().decision()?.uninformed_primary().is_some_and(|left| is_same(left, &listed)))
+        };
+        Ok(run_blocking(was_left).await? && self.check_own_nodes(map).await.is_ok())
+    }
+
     /// Refuses a newer map that replaces a set which still answers: it comes from a copy.
     async fn check_map(&self, map: &Map) -> Result<()> {
         let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
-        let is_kept = own.own == FIRST && self.outlives_successor(map).await;
-        let checked = own.map.sets.iter().filter(|(number, _)| **number != FIRST || !is_kept);
-        let checks = checked.filter_map(|(number, known)| {
+        let checks = own.map.sets.iter().filter_map(|(number, known)| {
             Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
         });
         join_all(checks).await.into_iter().collect()
-    }
-
-    /// Whether this first set of one node stays in place of the node that a newer `map` lists for it. That one must have stopped
-    /// serving. Its silence alone is not enough, because it may return with writes that this node lacks.
-    async fn outlives_successor(&self, map: &Map) -> bool {
-        let topology = self.node.topology();
-        self.members.is_none()
-            && (topology.is_in_service() || topology.was_promoted().unwrap_or(false))
-            && self.check_own_nodes(map).await.is_ok()
     }
 
     pub(super) fn placement(&self) -> Result<Arc<Placement>> {

@@ -13,7 +13,10 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 pub(super) use self::search::watch_replicas;
-pub(crate) use self::startup::{Notice, Primary, Search};
+pub(crate) use self::{
+    cluster_map::successor_in_maps,
+    startup::{Notice, Primary, Search},
+};
 pub use self::{search::History, startup::find_successor};
 use super::{
     follower::Refusal,

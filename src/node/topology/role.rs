@@ -138,9 +138,14 @@ impl Decision {
         self.is_follower() || self.left.is_some()
     }
 
-    /// The replicas that may have replaced this node. An old primary that does not know of this node's promotion is not among them.
+    /// The old primary of this promoted node, unless it knows of the promotion.
+    pub(crate) fn uninformed_primary(&self) -> Option<&Address> {
+        self.left.as_ref().filter(|_| !self.left_knows)
+    }
+
+    /// The replicas that may have replaced this node. The [`uninformed_primary`](Self::uninformed_primary) cannot have.
     pub(crate) fn possible_successors(&self) -> Vec<Address> {
-        let left = self.left.as_ref().filter(|_| !self.left_knows);
+        let left = self.uninformed_primary();
         self.replicas.iter().filter(|at| !left.is_some_and(|left| is_same(at, left))).cloned().collect()
     }
 
@@ -330,8 +335,7 @@ impl Topology {
 
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
-        let decision = self.decision()?;
-        self.log.replication.order(Order::Lead(decision.left.filter(|_| !decision.left_knows)));
+        self.log.replication.order(Order::Lead(self.decision()?.uninformed_primary().cloned()));
         Ok(())
     }
 

@@ -1,8 +1,8 @@
 //! The old primary's side: it searches for a successor, because a write that it acknowledged beside one would be lost.
 //!
-//! It asks its read replicas, the other sets of its cluster, and the successors that those name.
+//! It asks its read replicas and the successors that those name.
 
-use std::{path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{
@@ -10,14 +10,10 @@ use emberkeep_storage::{
     offline::{Directory, segments::log_files},
     vfs::Vfs,
 };
-use futures_util::{
-    StreamExt,
-    future::OptionFuture,
-    stream::{FuturesUnordered, once},
-};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep};
 
-use super::{WAITS_FOR_PRIMARY, cluster_map::find_in_maps};
+use super::WAITS_FOR_PRIMARY;
 use crate::{
     node::{Node, replication::show_id},
     replication::{
@@ -88,19 +84,13 @@ impl History {
         self.confirm(named, at, key).await
     }
 
-    /// The successor of this primary, according to the cluster maps of the other sets.
-    pub(super) async fn successor_in_maps(
-        &self,
-        node: &Node,
-        key: Option<&PeerKey>,
-        is_own: &dyn Fn(&Address) -> bool,
-    ) -> Option<Address> {
-        let (named, at) = find_in_maps(node, key).await.filter(|(named, _)| !is_own(named))?;
-        self.confirm(named, &at, key).await
-    }
-
     /// Returns the successor that the node `at` has `named`, unless it denies its promotion, which may have been interrupted.
-    async fn confirm(&self, named: Address, at: &Address, key: Option<&PeerKey>) -> Option<Address> {
+    pub(super) async fn confirm(
+        &self,
+        named: Address,
+        at: &Address,
+        key: Option<&PeerKey>,
+    ) -> Option<Address> {
         match ask(&named, key).await {
             Ok(answer) => answer
                 .is_some_and(|(status, _)| self.is_older_than(&status) && !status.is_independent())
@@ -139,16 +129,8 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
                 || !connected.contains(&at) && is_other_copy(node, extras.head_of(&at, &status), key).await;
             Some((successor, is_elsewhere.then_some(at)))
         };
-        let asked = Vec::from_iter(
-            replicas.iter().filter(|at| !is_in_service() && !elsewhere.contains(*at)).cloned(),
-        );
-        let has_lost_one = asked.iter().any(|at| !connected.contains(at));
-        let in_maps = async {
-            let successor =
-                OptionFuture::from(has_lost_one.then(|| own.successor_in_maps(node, key, &|_| false)));
-            Some((successor.await?, None))
-        };
-        let mut answers = pin!(FuturesUnordered::from_iter(asked.into_iter().map(ask)).chain(once(in_maps)));
+        let asked = replicas.iter().filter(|at| !is_in_service() && !elsewhere.contains(*at)).cloned();
+        let mut answers = FuturesUnordered::from_iter(asked.map(ask));
         while let Some(answer) = answers.next().await {
             let (successor, other) = answer.unwrap_or_default();
             match successor.filter(|_| !is_in_service()).map(|successor| node.hand_over(successor)) {

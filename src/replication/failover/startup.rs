@@ -6,7 +6,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::vfs::Vfs;
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -14,6 +14,7 @@ use tokio::{
 
 use super::{
     AGAIN,
+    cluster_map::successor_in_maps,
     search::{History, ask_all},
 };
 use crate::{
@@ -113,10 +114,7 @@ impl Search {
     /// that took long. Meanwhile a replica could be promoted without force.
     pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Address>> {
         let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
-        let own = self.known.borrow().as_ref().map(|known| known.own);
-        if let Some(own) = own
-            && let Some(successor) = self.finish(own.successor_in_maps(node, primary.key, primary.is_own))?
-        {
+        if let Some(successor) = self.finish(successor_in_maps(node, primary.key, primary.is_own))? {
             return Ok(Some(successor));
         }
         *self.stage.lock() = Stage::Loaded;
@@ -153,8 +151,8 @@ impl Search {
         // This node and an old primary that does not know of the promotion would wait for each other.
         let replicas = decision.possible_successors();
         // Without a peer key any local process can send a notice, and the API keys are not loaded yet.
-        let senders = primary.key.is_none().then_some(decision.replicas);
-        let mut uninformed = Vec::from_iter(decision.left.filter(|_| !decision.left_knows));
+        let senders = primary.key.is_none().then(|| decision.replicas.clone());
+        let mut uninformed = Vec::from_iter(decision.uninformed_primary().cloned());
         if !replicas.is_empty() {
             *self.stage.lock() = Stage::Asking;
         } else if uninformed.is_empty() {
@@ -168,11 +166,11 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
-        self.finish(ask_all(own, replicas, primary.key, primary.is_own))
+        self.finish(ask_all(own, replicas, primary.key, primary.is_own).map(Ok))
     }
 
     /// Blocks until the `search` ends or a notice arrives.
-    fn finish(&self, search: impl Future<Output = Option<Address>>) -> Result<Option<Address>> {
+    fn finish(&self, search: impl Future<Output = Result<Option<Address>>>) -> Result<Option<Address>> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -180,15 +178,15 @@ impl Search {
         let found = runtime.block_on(async {
             tokio::select! {
                 found = search => found,
-                successor = once_there(&self.noticed) => Some(successor),
+                successor = once_there(&self.noticed) => Ok(Some(successor)),
             }
         });
         // The look-up of a host name may still run.
         runtime.shutdown_background();
-        if let Some(found) = &found {
+        if let Ok(Some(found)) = &found {
             tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
         }
-        Ok(found)
+        found
     }
 
     /// Informs the old primary while a promoted node loads its data. Otherwise that primary would take writes for that long.

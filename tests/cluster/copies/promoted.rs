@@ -28,21 +28,26 @@ fn the_successor_of_a_lost_first_set_warns_until_the_other_sets_join_it() {
     eventually(|| has(&second, &keys[0], "live") && replica.run("status").code == Some(0));
 }
 
-/// Promotes a read replica of the killed `set`, waits until both maps name it, writes `later` to it, and kills it.
+/// Replaces the node of `set` by a read replica, which takes the write `later` from the other set. Both end up killed.
 fn replace_and_kill(live: &mut Live, set: usize) -> Node {
-    let key = &live.keys[set];
-    let mut successor = live.site.start("replica", &["--replica-of", &url(&live.sets[set])]);
+    let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
+    let mut successor =
+        live.site.start(&format!("after-{}", original.name), &["--replica-of", &url(original)]);
     eventually(|| has(&successor, key, "live"));
-    live.sets[set].kill();
+    original.kill();
     promote(&successor);
-    let other = &mut live.sets[1 - set];
     if set == 0 {
         other.set_flags(&["--join", &url(&successor)]).restart();
     }
-    eventually(|| map(other)["sets"][set].to_string().contains(&successor.http.to_string()));
+    eventually(|| lists(other, set, &successor));
     eventually(|| put(other, key, "later") < 300);
     successor.kill();
     successor
+}
+
+/// Whether the map of `node` lists `listed` for a set.
+fn lists(node: &Node, set: usize, listed: &Node) -> bool {
+    map(node)["sets"][set].to_string().contains(&listed.http.to_string())
 }
 
 #[test]
@@ -59,14 +64,29 @@ fn a_replaced_set_takes_no_write_while_the_successor_in_the_map_is_down() {
 }
 
 #[test]
-fn a_replaced_first_set_steps_down_when_a_set_with_the_later_map_returns() {
-    let mut live = Live::start();
-    let successor = replace_and_kill(&mut live, 0);
-    let [first, second] = &mut live.sets;
-    second.kill();
-    first.serve();
-    second.serve();
-    eventually(|| first.info("role") == "slave" && first.health().contains(&url(&successor)));
+fn a_replaced_set_steps_down_when_a_set_with_the_later_map_returns() {
+    for (set, was_promoted) in [(1, false), (0, false), (0, true)] {
+        let mut live = Live::start();
+        if was_promoted {
+            live.sets[set] = replace_and_kill(&mut live, set);
+            live.sets[set].serve();
+            eventually(|| put(&live.sets[set], &live.keys[set], "live") < 300);
+        }
+        let mut successor = replace_and_kill(&mut live, set);
+        let [original, other] = live.sets.get_disjoint_mut([set, 1 - set]).unwrap();
+        other.kill();
+        original.serve();
+        assert_eq!(original.info("role"), "master");
+        if set == 0 {
+            // An outdated flag leads it to the original.
+            other.set_flags(&["--join", &url(original)]);
+        }
+        other.serve();
+        eventually(|| original.info("role") == "slave");
+        assert!(lists(other, set, &successor));
+        successor.serve();
+        eventually(|| has(other, &live.keys[set], "later"));
+    }
 }
 
 #[test]
@@ -91,16 +111,21 @@ fn a_forced_promotion_of_a_replaced_set_survives_a_restart_before_the_map_change
 }
 
 #[test]
-fn a_first_set_in_service_takes_back_a_set_that_had_joined_its_stopped_successor() {
+fn a_set_goes_back_to_the_original_first_set_only_after_a_forced_promotion() {
     let mut live = Live::start();
-    let _third = add_third_set(&mut live);
+    let third = add_third_set(&mut live);
     replace_and_kill(&mut live, 0);
     let [first, second] = &mut live.sets;
     second.kill();
     first.serve();
     eventually(|| is_in_service(first));
     second.set_flags(&["--join", &url(first)]).serve();
-    eventually(|| has(second, &live.keys[0], "live") && has(first, &live.keys[1], "live"));
+    eventually(|| second.health().contains(REFUSED));
+
+    first.restart();
+    live.site.run(&format!("promote --force {}", url(first))).is(0, &[]);
+    let has_all = |node: &Node| live.keys.iter().all(|key| has(node, key, "live"));
+    eventually(|| has_all(first) && has_all(second) && has_all(&third));
 }
 
 fn add_third_set(live: &mut Live) -> Node {
