@@ -147,10 +147,10 @@ pub(super) fn opening(
         let status = runtime.block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status()).await });
         let Ok(Ok(status)) = status else { return false };
         status.is_primary()
-            && History::of(components.vfs.clone(), data_dir).is_some_and(|own| own.is_older_than(&status))
+            && History::of(components.vfs.clone(), data_dir).is_some_and(|own| own.is_not_newer_than(&status))
     };
     let primary = match flag.filter(|flag| decision.left.as_ref() == Some(flag)) {
-        // The old primary was promoted again after this node was.
+        // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
         Some(left) if is_overtaken(left) => left.clone(),
         _ => match decision.primary(flag) {
             Some(primary) => primary,

@@ -254,6 +254,8 @@ impl Cluster {
     /// Reports to the first set, by way of `--join` if it is silent at its known addresses. If it answers at another one, it is
     /// told that: a set of one node does not know its own.
     async fn report_to_first(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
+        // The report would put this node back in the map if its successor is down.
+        self.step_down_if_replaced(join).await?;
         let (report, known) = (self.report(placement)?, placement.map.nodes(FIRST));
         let is_new = |at: &Address, map: &Map| map.nodes(FIRST).iter().all(|node| node.http != *at);
         let only = |http: &Address| vec![Advertised { http: http.clone(), resp: None }];
@@ -298,14 +300,9 @@ impl Cluster {
         // Before the report, which fails while the first set is down.
         let must_yield = self.node.topology().take_wish_to_flush();
         self.watch_frozen(memory, placement);
-        let begins_round = memory.begins_round();
-        // Before the report, which would put this node back in the map if its successor is down.
-        if begins_round && self.step_down_if_replaced().await? {
-            return Ok(());
-        }
         if placement.own == FIRST {
-            self.plan(memory, placement, begins_round).await?;
-        } else if begins_round {
+            self.plan(memory, placement).await?;
+        } else if memory.begins_round() {
             let reported = self.report_to_first(placement, join).await;
             self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
@@ -329,24 +326,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Follows a read replica that the other sets list in place of this single node. Returns whether there is one.
-    async fn step_down_if_replaced(&self) -> Result<bool> {
-        if self.members.is_some() || self.node.topology().is_in_service() {
-            return Ok(false);
+    /// Follows a read replica that the other sets list in place of this single node. That ends the round with an error.
+    async fn step_down_if_replaced(&self, join: Option<&Address>) -> Result<()> {
+        if self.members.is_none()
+            && !self.node.topology().is_in_service()
+            && let Some(successor) = successor_in_maps(&self.node, join, self.key.as_ref(), |_| false).await?
+        {
+            self.node.hand_over(successor)?;
+            return Err(Error::new(Code::ReadOnly, "a read replica has replaced this node"));
         }
-        match successor_in_maps(&self.node, self.key.as_ref(), &|_| false).await? {
-            Some(successor) => self.node.hand_over(successor).map(|_| true),
-            None => Ok(false),
-        }
+        Ok(())
     }
 
     /// The work of the first set: makes sure that its map is the current one, and then plans moves.
-    async fn plan(
-        self: &Arc<Self>,
-        memory: &mut Memory,
-        placement: &Placement,
-        begins_round: bool,
-    ) -> Result<()> {
+    async fn plan(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
+        let begins_round = memory.begins_round();
+        if begins_round {
+            self.step_down_if_replaced(None).await?;
+        }
         let is_heard = |set| self.is_heard(set);
         // A new primary waits until all sets have reported. One of them may know a newer map.
         let since = *memory.leads_since.get_or_insert_with(Instant::now);

@@ -318,6 +318,7 @@ impl Cluster {
                         placement.filter(|own| own.own == FIRST && own.map.epoch < common.map.epoch)
                         && self.has_replaced_first_node(&common.map).await?
                     {
+                        // Otherwise this node would be refused as its own rival, or send the other sets to the one that it has replaced.
                         common.map.report(FIRST, own.map.nodes(FIRST).to_vec());
                     }
                     self.check_map(&common.map).await?;
@@ -354,13 +355,17 @@ impl Cluster {
         }
         let own_nodes: Vec<_> =
             self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
+        let was_promoted = self.node.topology().was_promoted().unwrap_or(false);
         let (number, barrier) = self.node.topology().change_placement(|placement| {
             let found =
                 || Placement { own: FIRST, map: Map::of_one(own, own_nodes.clone()), frozen: [].into() };
             let map = &mut placement.get_or_insert_with(found).map;
             // A set that is listed has found this one at another address.
             if map.sets.values().any(|set| set.data_set == data_set) {
+                // It may have a map of the same epoch from the node that this one has replaced.
+                let epoch_min = map.epoch + u64::from(was_promoted);
                 map.report(FIRST, own_nodes.clone());
+                map.epoch = map.epoch.max(epoch_min);
             }
             map.join(data_set, 1, nodes).map_err(Error::invalid)
         })?;

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use crate::{
     grpc::{self, messages::GetRequest},
     support::{
-        Cluster, Node, ReplyExt, Run, Site, budget,
+        Cluster, Node, ReplyExt, Run, Security, Site, budget,
         client::Reply,
         endpoint::{JSON, ONE, key_target},
         ports::free_address,
@@ -42,8 +42,12 @@ struct Live {
 
 impl Live {
     fn start() -> Live {
+        Live::with(Security::Plain)
+    }
+
+    fn with(security: Security) -> Live {
         budget::reserve(3);
-        let site = Site::new();
+        let site = Site::with(security);
         let (first, mut second) = (site.start("first", &[]), site.node("second", &[]));
         second.spawn_with(&["--join", &url(&first)]);
         second.wait_serving();

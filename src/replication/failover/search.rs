@@ -61,6 +61,11 @@ impl History {
         status.data_set == show_id(self.data_set) && status.term().is_some_and(|term| term > self.term)
     }
 
+    /// Whether a node has the same data, and was not promoted earlier. Two promotions within an hour can begin the same term.
+    pub(crate) fn is_not_newer_than(&self, status: &Status) -> bool {
+        status.data_set == show_id(self.data_set) && status.term().is_some_and(|term| term >= self.term)
+    }
+
     /// Whether a node has replaced this primary. A restored backup has a later history too, but replaces none.
     fn is_replaced_by(&self, status: &Status) -> bool {
         self.is_older_than(status) && status.primary.is_none() && status.was_promoted

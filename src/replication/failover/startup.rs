@@ -114,7 +114,10 @@ impl Search {
     /// that took long. Meanwhile a replica could be promoted without force.
     pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Address>> {
         let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
-        if let Some(successor) = self.finish(successor_in_maps(node, primary.key, primary.is_own))? {
+        // A set also starts while the first one is down.
+        let in_maps =
+            successor_in_maps(node, None, primary.key, primary.is_own).map(Result::unwrap_or_default);
+        if let Some(successor) = self.finish(in_maps)? {
             return Ok(Some(successor));
         }
         *self.stage.lock() = Stage::Loaded;
@@ -166,11 +169,11 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
-        self.finish(ask_all(own, replicas, primary.key, primary.is_own).map(Ok))
+        self.finish(ask_all(own, replicas, primary.key, primary.is_own))
     }
 
     /// Blocks until the `search` ends or a notice arrives.
-    fn finish(&self, search: impl Future<Output = Result<Option<Address>>>) -> Result<Option<Address>> {
+    fn finish(&self, search: impl Future<Output = Option<Address>>) -> Result<Option<Address>> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -178,15 +181,15 @@ impl Search {
         let found = runtime.block_on(async {
             tokio::select! {
                 found = search => found,
-                successor = once_there(&self.noticed) => Ok(Some(successor)),
+                successor = once_there(&self.noticed) => Some(successor),
             }
         });
         // The look-up of a host name may still run.
         runtime.shutdown_background();
-        if let Ok(Some(found)) = &found {
+        if let Some(found) = &found {
             tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
         }
-        found
+        Ok(found)
     }
 
     /// Informs the old primary while a promoted node loads its data. Otherwise that primary would take writes for that long.

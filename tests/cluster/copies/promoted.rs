@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{Live, REFUSED, cut_off_replica, has, map, promote, put, store_own_key, url};
-use crate::support::{Node, ReplyExt, wait::eventually};
+use crate::support::{Node, ReplyExt, Security, wait::eventually};
 
 #[test]
 fn the_other_sets_find_the_successor_of_the_first_one_after_a_handover() {
@@ -32,7 +32,7 @@ fn the_successor_of_a_lost_first_set_warns_until_the_other_sets_join_it() {
 fn replace_and_kill(live: &mut Live, set: usize) -> Node {
     let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
     let mut successor =
-        live.site.start(&format!("after-{}", original.name), &["--replica-of", &url(original)]);
+        live.site.start(format!("after-{}", original.name), &["--replica-of", &url(original)]);
     eventually(|| has(&successor, key, "live"));
     original.kill();
     promote(&successor);
@@ -66,7 +66,7 @@ fn a_replaced_set_takes_no_write_while_the_successor_in_the_map_is_down() {
 #[test]
 fn a_replaced_set_steps_down_when_a_set_with_the_later_map_returns() {
     for (set, was_promoted) in [(1, false), (0, false), (0, true)] {
-        let mut live = Live::start();
+        let mut live = Live::with(Security::Keys);
         if was_promoted {
             live.sets[set] = replace_and_kill(&mut live, set);
             live.sets[set].serve();
@@ -93,7 +93,7 @@ fn a_replaced_set_steps_down_when_a_set_with_the_later_map_returns() {
 fn a_forced_promotion_of_a_replaced_set_survives_a_restart_before_the_map_changes() {
     for set in [0, 1] {
         let mut live = Live::start();
-        replace_and_kill(&mut live, set);
+        let mut successor = replace_and_kill(&mut live, set);
         let [original, other] = live.sets.get_disjoint_mut([set, 1 - set]).unwrap();
         original.serve();
         assert_eq!(original.info("role"), "slave");
@@ -107,6 +107,11 @@ fn a_forced_promotion_of_a_replaced_set_survives_a_restart_before_the_map_change
             other.set_flags(&["--join", &url(original)]).restart();
         }
         eventually(|| has(other, &live.keys[set], "live"));
+
+        // Both were promoted from the same term.
+        successor.set_flags(&["--replica-of", &url(original)]).serve();
+        assert_eq!(successor.info("role"), "slave");
+        eventually(|| successor.health().contains("--discard-after"));
     }
 }
 
@@ -126,6 +131,47 @@ fn a_set_goes_back_to_the_original_first_set_only_after_a_forced_promotion() {
     live.site.run(&format!("promote --force {}", url(first))).is(0, &[]);
     let has_all = |node: &Node| live.keys.iter().all(|key| has(node, key, "live"));
     eventually(|| has_all(first) && has_all(second) && has_all(&third));
+}
+
+#[test]
+fn a_set_goes_back_to_the_original_first_set_although_their_maps_have_the_same_epoch() {
+    let Live { sets: [mut first, mut second], keys, site } = Live::with(Security::Keys);
+    let mut successor = site.start("replica", &["--replica-of", &url(&first)]);
+    eventually(|| has(&successor, &keys[0], "live") && map(&successor)["epoch"] == map(&first)["epoch"]);
+    second.kill();
+    successor.kill();
+    // Raises the epoch, and begins no move that would raise it again.
+    first.run("key add --name shop --role write").is(0, &[]);
+    first.kill();
+    successor.serve();
+    promote(&successor);
+    second.set_flags(&["--join", &url(&successor)]).serve();
+    eventually(|| lists(&second, 0, &successor));
+    successor.kill();
+    first.serve();
+    assert_eq!((first.info("role").as_str(), &map(&first)["epoch"]), ("slave", &map(&second)["epoch"]));
+
+    site.run(&format!("promote --force {}", url(&first))).is(0, &[]);
+    second.set_flags(&["--join", &url(&first)]).restart();
+    eventually(|| lists(&second, 0, &first) && has(&second, &keys[0], "live"));
+}
+
+#[test]
+fn a_forced_promotion_stands_although_the_map_lists_a_dead_sibling() {
+    let mut live = Live::start();
+    let (key, follow) = (live.keys[1].clone(), url(&live.sets[1]));
+    let mut sibling = live.site.start("sibling", &["--replica-of", &follow]);
+    eventually(|| has(&sibling, &key, "live"));
+    sibling.kill();
+    let successor = replace_and_kill(&mut live, 1);
+    // As in older formats, which store a sibling among the replicas.
+    let role = sibling.data_dir.join("ROLE");
+    let mut stored: serde_json::Value = serde_json::from_slice(&fs::read(&role).unwrap()).unwrap();
+    stored["replicas"] = serde_json::json!([url(&successor)]);
+    fs::write(&role, stored.to_string()).unwrap();
+    sibling.serve();
+    live.site.run(&format!("promote --force {}", url(&sibling))).is(0, &[]);
+    eventually(|| lists(&live.sets[0], 1, &sibling) && put(&live.sets[0], &key, "last") < 300);
 }
 
 fn add_third_set(live: &mut Live) -> Node {
