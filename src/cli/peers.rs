@@ -1,6 +1,7 @@
 //! What a start needs to know about other nodes: the peer key, the addresses, and whether this node is a replica.
 
 use std::{
+    cmp::Ordering,
     net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket},
     path::Path,
     sync::Arc,
@@ -147,7 +148,9 @@ pub(super) fn opening(
         let status = runtime.block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status()).await });
         let Ok(Ok(status)) = status else { return false };
         status.is_primary()
-            && History::of(components.vfs.clone(), data_dir).is_some_and(|own| own.is_not_newer_than(&status))
+            && History::of(components.vfs.clone(), data_dir)
+                .and_then(|own| own.compare(&status))
+                .is_some_and(Ordering::is_le)
     };
     let primary = match flag.filter(|flag| decision.left.as_ref() == Some(flag)) {
         // The old primary was promoted too. If the terms do not tell which was last, the flag decides.

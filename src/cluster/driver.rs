@@ -27,7 +27,6 @@ use super::{
     hints::Hints,
     message::{MALFORMED, Reply, Request},
     rebalance::Rebalance,
-    rivals,
     setbacks::{PAUSE, Setbacks},
     sets::{Links, ask},
     spares::{Losses, watch_spares},
@@ -44,7 +43,7 @@ use crate::{
     },
     placement::{FIRST, Map, Placement, Slots},
     replica_set::members::Members,
-    replication::{failover::successor_in_maps, status::Status},
+    replication::failover::successor_in_maps,
 };
 
 /// The driver checks for work at least this often.
@@ -368,21 +367,6 @@ impl Cluster {
             return Ok(());
         }
         self.rebalance(&mut memory.rebalance).await
-    }
-
-    /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:
-    /// its set has elected it.
-    pub(super) async fn check_own_nodes(&self, map: &Map) -> Result<()> {
-        let own = self.own_nodes().unwrap_or_default();
-        let others = map.nodes(FIRST).iter().filter(|node| own.iter().all(|own| own.http != node.http));
-        let others: Vec<_> = others.map(|node| &node.http).collect();
-        if self.members.is_some() || others.is_empty() {
-            return Ok(());
-        }
-        let engine = self.node.engine();
-        let position = engine.position().await.map_err(Error::from_engine)?;
-        let status = Status::of(engine, position).map_err(Error::from_engine)?;
-        rivals::check_first(&*self.transport, &others, &status).await
     }
 
     async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {

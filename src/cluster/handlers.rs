@@ -28,7 +28,6 @@ use super::{
     },
     node_report::NodeReport,
     outgoing::Export,
-    rivals,
     setbacks::Setbacks,
     sets::{Transport, ask, check_reachable},
 };
@@ -38,11 +37,10 @@ use crate::{
         cluster::ClusterMetadata,
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
-        role::is_same,
         run_blocking,
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
-    placement::{FIRST, Map, Placement, Set},
+    placement::{FIRST, Map, Placement},
     replica_set::{
         members::{Answering, Members, Respond, answer_all},
         message,
@@ -314,14 +312,7 @@ impl Cluster {
                     Ok(Reply::upgraded(self.node.config().check_upgrade(version).await))
                 }
                 Request::Learn(mut common) => {
-                    if let Some(own) =
-                        placement.filter(|own| own.own == FIRST && own.map.epoch < common.map.epoch)
-                        && self.has_replaced_first_node(&common.map).await?
-                    {
-                        // Otherwise this node would be refused as its own rival, or send the other sets to the one that it has replaced.
-                        common.map.report(FIRST, own.map.nodes(FIRST).to_vec());
-                    }
-                    self.check_map(&common.map).await?;
+                    self.accept_map(&mut common.map).await?;
                     self.take_over(common).await.map(|()| Reply::Nothing)
                 }
             }
@@ -350,12 +341,15 @@ impl Cluster {
         }
         let is_listed =
             |placement: Arc<Placement>| placement.map.sets.values().any(|set| set.data_set == data_set);
-        if !self.node.placement().is_some_and(is_listed) {
+        let was_promoted = if self.node.placement().is_some_and(is_listed) {
+            let node = self.node.clone();
+            run_blocking(move || node.topology().was_promoted()).await.unwrap_or(false)
+        } else {
             check_reachable(&*self.transport, &nodes).await?;
-        }
+            false
+        };
         let own_nodes: Vec<_> =
             self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
-        let was_promoted = self.node.topology().was_promoted().unwrap_or(false);
         let (number, barrier) = self.node.topology().change_placement(|placement| {
             let found =
                 || Placement { own: FIRST, map: Map::of_one(own, own_nodes.clone()), frozen: [].into() };
@@ -471,38 +465,6 @@ impl Cluster {
             true => Ok(Reply::Map(self.committed_map().await?)),
             false => Ok(Reply::Nothing),
         }
-    }
-
-    /// As [`rivals::check`], and reports a refusal to the operator.
-    async fn check_nodes(&self, known: (u16, &Set), nodes: &[Advertised], is_heard: bool) -> Result<()> {
-        // The addresses in a stale map prove nothing.
-        if self.node.topology().is_fenced() {
-            return Ok(());
-        }
-        rivals::check(&*self.transport, known, nodes, is_heard).await.inspect_err(|error| {
-            if error.code() == Code::Fork && self.node.topology().note_conflict(error.detail()) {
-                tracing::warn!("{}", error.detail());
-            }
-        })
-    }
-
-    /// Whether this node was promoted in place of the one that `map` lists for the first set, and that one no longer serves.
-    async fn has_replaced_first_node(&self, map: &Map) -> Result<bool> {
-        let ([listed], None) = (map.nodes(FIRST), &self.members) else { return Ok(false) };
-        let (node, listed) = (self.node.clone(), listed.http.clone());
-        let was_left = move || {
-            Ok(node.topology().decision()?.uninformed_primary().is_some_and(|left| is_same(left, &listed)))
-        };
-        Ok(run_blocking(was_left).await? && self.check_own_nodes(map).await.is_ok())
-    }
-
-    /// Refuses a newer map that replaces a set which still answers: it comes from a copy.
-    async fn check_map(&self, map: &Map) -> Result<()> {
-        let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
-        let checks = own.map.sets.iter().filter_map(|(number, known)| {
-            Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
-        });
-        join_all(checks).await.into_iter().collect()
     }
 
     pub(super) fn placement(&self) -> Result<Arc<Placement>> {

@@ -8,19 +8,87 @@ use std::fmt::Display;
 use emberkeep_client::Address;
 use futures_util::future::{join, join_all};
 
-use super::sets::{STILL_ANSWERS, Transport};
+use super::{
+    handlers::Cluster,
+    sets::{STILL_ANSWERS, Transport},
+};
 use crate::{
-    node::error::{Code, Error, Result},
-    placement::{Advertised, FIRST, Set},
+    node::{
+        error::{Code, Error, Result},
+        role::is_same,
+        run_blocking,
+    },
+    placement::{Advertised, FIRST, Map, Set},
     replication::{peer::NoReply, status::Status},
 };
+
+impl Cluster {
+    /// As [`check`], and reports a refusal to the operator.
+    pub(super) async fn check_nodes(
+        &self,
+        known: (u16, &Set),
+        nodes: &[Advertised],
+        is_heard: bool,
+    ) -> Result<()> {
+        // The addresses in a stale map prove nothing.
+        if self.node.topology().is_fenced() {
+            return Ok(());
+        }
+        check(&*self.transport, known, nodes, is_heard).await.inspect_err(|error| {
+            if error.code() == Code::Fork && self.node.topology().note_conflict(error.detail()) {
+                tracing::warn!("{}", error.detail());
+            }
+        })
+    }
+
+    /// Whether this node was promoted in place of the one that `map` lists for the first set, and that one no longer serves.
+    async fn has_replaced_first_node(&self, map: &Map) -> Result<bool> {
+        let ([listed], None) = (map.nodes(FIRST), &self.members) else { return Ok(false) };
+        let (node, listed) = (self.node.clone(), listed.http.clone());
+        let was_left = move || {
+            Ok(node.topology().decision()?.uninformed_primary().is_some_and(|left| is_same(left, &listed)))
+        };
+        Ok(run_blocking(was_left).await? && self.check_own_nodes(map).await.is_ok())
+    }
+
+    /// Prepares a map that another set has sent, if it is newer.
+    ///
+    /// # Errors
+    /// `Fork` if it replaces a set which still answers: it comes from a copy.
+    pub(super) async fn accept_map(&self, map: &mut Map) -> Result<()> {
+        let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
+        if own.own == FIRST && self.has_replaced_first_node(map).await? {
+            // Otherwise this node would be refused as its own rival, or send the other sets to the one that it has replaced.
+            map.report(FIRST, own.map.nodes(FIRST).to_vec());
+        }
+        let checks = own.map.sets.iter().filter_map(|(number, known)| {
+            Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
+        });
+        join_all(checks).await.into_iter().collect()
+    }
+
+    /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:
+    /// its set has elected it.
+    pub(super) async fn check_own_nodes(&self, map: &Map) -> Result<()> {
+        let own = self.own_nodes().unwrap_or_default();
+        let others = map.nodes(FIRST).iter().filter(|node| own.iter().all(|own| own.http != node.http));
+        let others: Vec<_> = others.map(|node| &node.http).collect();
+        if self.members.is_some() || others.is_empty() {
+            return Ok(());
+        }
+        let engine = self.node.engine();
+        let position = engine.position().await.map_err(Error::from_engine)?;
+        let status = Status::of(engine, position).map_err(Error::from_engine)?;
+        check_first(&*self.transport, &others, &status).await
+    }
+}
 
 /// Checks that `nodes`, the primary first, may replace the nodes of the set `known`. `is_heard`: the known nodes have reported
 /// within the last seconds.
 ///
 /// # Errors
 /// `Fork` if the set still answers; `Behind` if it has not been silent for long enough.
-pub(super) async fn check(
+async fn check(
     transport: &dyn Transport,
     (number, known): (u16, &Set),
     nodes: &[Advertised],
@@ -61,7 +129,7 @@ pub(super) async fn check(
 ///
 /// # Errors
 /// `Fork`.
-pub(super) async fn check_first(transport: &dyn Transport, listed: &[&Address], own: &Status) -> Result<()> {
+async fn check_first(transport: &dyn Transport, listed: &[&Address], own: &Status) -> Result<()> {
     let statuses = join_all(listed.iter().map(|at| transport.status(at))).await;
     let is_rival =
         |at, status: &Status| status.data_set == own.data_set && still_serves(at, status, &[], Some(own));

@@ -2,7 +2,7 @@
 //!
 //! It asks its read replicas and the successors that those name.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{cmp::Ordering, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{
@@ -58,12 +58,12 @@ impl History {
 
     /// Whether a node has the same data, and was promoted later.
     pub fn is_older_than(&self, status: &Status) -> bool {
-        status.data_set == show_id(self.data_set) && status.term().is_some_and(|term| term > self.term)
+        self.compare(status).is_some_and(Ordering::is_lt)
     }
 
-    /// Whether a node has the same data, and was not promoted earlier. Two promotions within an hour can begin the same term.
-    pub(crate) fn is_not_newer_than(&self, status: &Status) -> bool {
-        status.data_set == show_id(self.data_set) && status.term().is_some_and(|term| term >= self.term)
+    /// Compares the term with that of a node, if that has the same data. Two promotions within an hour can begin the same term.
+    pub(crate) fn compare(&self, status: &Status) -> Option<Ordering> {
+        status.term().filter(|_| status.data_set == show_id(self.data_set)).map(|term| self.term.cmp(&term))
     }
 
     /// Whether a node has replaced this primary. A restored backup has a later history too, but replaces none.
