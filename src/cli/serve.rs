@@ -153,6 +153,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             })
         })
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
+    node.set_names(names);
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
     if is_attached
@@ -184,7 +185,6 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     node.traffic().unread.set_max(config.unread_max);
     runtime.spawn(sample_traffic(node.clone()).boxed());
     runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread).boxed());
-    node.set_names(names);
     config.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
     let is_new = format::begin(
         &node,

@@ -43,7 +43,6 @@ use crate::{
     },
     placement::{FIRST, Map, Placement, Slots},
     replica_set::members::Members,
-    replication::failover::successor_in_maps,
 };
 
 /// The driver checks for work at least this often.
@@ -72,8 +71,7 @@ pub fn start(
     runtime.spawn(survey(node.clone(), Arc::new(Links::new(key.clone()))).boxed());
     let links = Arc::new(Links::new(key.clone()));
     let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
-    cluster.overview_transport = Arc::new(Links::new(key.clone()));
-    cluster.key = key;
+    cluster.overview_transport = Arc::new(Links::new(key));
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
     node.access().forward_users_by(Arc::<Cluster>::downgrade(&cluster));
@@ -253,8 +251,10 @@ impl Cluster {
     /// Reports to the first set, by way of `--join` if it is silent at its known addresses. If it answers at another one, it is
     /// told that: a set of one node does not know its own.
     async fn report_to_first(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
-        // The report would put this node back in the map if its successor is down.
-        self.step_down_if_replaced(join).await?;
+        // The report would put this set back in the map if its successor is down.
+        if !self.node.topology().has_recent_report() {
+            self.step_down_if_replaced(join).await?;
+        }
         let (report, known) = (self.report(placement)?, placement.map.nodes(FIRST));
         let is_new = |at: &Address, map: &Map| map.nodes(FIRST).iter().all(|node| node.http != *at);
         let only = |http: &Address| vec![Advertised { http: http.clone(), resp: None }];
@@ -325,22 +325,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Follows a read replica that the other sets list in place of this single node. That ends the round with an error.
-    async fn step_down_if_replaced(&self, join: Option<&Address>) -> Result<()> {
-        if self.members.is_none()
-            && !self.node.topology().is_in_service()
-            && let Some(successor) = successor_in_maps(&self.node, join, self.key.as_ref(), |_| false).await?
-        {
-            self.node.hand_over(successor)?;
-            return Err(Error::new(Code::ReadOnly, "a read replica has replaced this node"));
-        }
-        Ok(())
-    }
-
     /// The work of the first set: makes sure that its map is the current one, and then plans moves.
     async fn plan(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
         let begins_round = memory.begins_round();
-        if begins_round {
+        if begins_round && !self.node.topology().is_in_service() {
             self.step_down_if_replaced(None).await?;
         }
         let is_heard = |set| self.is_heard(set);

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::{Address, PeerKey, slot_of};
+use emberkeep_client::{Address, slot_of};
 use emberkeep_storage::Role;
 use futures_util::future::join_all;
 use tokio::{
@@ -60,8 +60,6 @@ pub struct Cluster {
     pub(super) transport: Arc<dyn Transport>,
     /// The overview closes a connection after a short wait, which must not fail other requests.
     pub(super) overview_transport: Arc<dyn Transport>,
-    /// For the requests of a failover, which use no [`Transport`].
-    pub(super) key: Option<PeerKey>,
     /// The runtime of `driver`.
     pub(super) runtime: Handle,
     /// Wakes the driver.
@@ -109,7 +107,6 @@ impl Cluster {
             members,
             overview_transport: transport.clone(),
             transport,
-            key: None,
             runtime,
             news,
             export,

@@ -7,7 +7,7 @@
 //! | `message` | requests between sets |
 //! | `sets` | sends requests to the primary of another set |
 //! | `handlers` | answers these requests |
-//! | `rivals` | refuses to replace a set that still answers |
+//! | `rivals` | refuses to replace a set that still answers, and stops one that was replaced |
 //! | `copies` | decides when a node that began from a copy may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
 //! | `rebalance`, `setbacks` | plans moves, retries them, and reports what keeps them from ending |

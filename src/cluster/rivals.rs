@@ -1,4 +1,4 @@
-//! Keeps a copy of a replica set from replacing the original in the map.
+//! Keeps a copy of a replica set from replacing the original in the map, and a replaced original from returning to it.
 //!
 //! A copy has the number and the data set of its original, so its report looks like a change of address. Before a node is dropped
 //! from the map it is asked for its status, which every release answers. If it still serves the set, the change is refused.
@@ -15,7 +15,7 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
-        role::is_same,
+        role::{is_same, origin::Origin},
         run_blocking,
     },
     placement::{Advertised, FIRST, Map, Set},
@@ -23,6 +23,26 @@ use crate::{
 };
 
 impl Cluster {
+    /// Stops serving if the other sets list a successor in place of this set. A single node follows it. A member cannot, so it
+    /// restarts detached, as does each later primary of its set.
+    ///
+    /// # Errors
+    /// `ReadOnly` if there is a successor; `Behind` if the first set does not answer; `Io`.
+    pub(super) async fn step_down_if_replaced(&self, join: Option<&Address>) -> Result<()> {
+        let Some(successor) = self.transport.successor(&self.node, join).await? else { return Ok(()) };
+        let (node, why) = (self.node.clone(), format!("{successor} has replaced its replica set"));
+        let replaced = Error::new(Code::ReadOnly, format!("this node steps down, because {why}"));
+        let step_down = move || {
+            if !node.is_member() {
+                return node.hand_over(successor).map(drop);
+            }
+            Origin::Detached(why).save(&*node.storage().vfs(), node.data_dir(), None)?;
+            node.topology().request_restart();
+            Ok(())
+        };
+        run_blocking(step_down).await.and(Err(replaced))
+    }
+
     /// As [`check`], and reports a refusal to the operator.
     pub(super) async fn check_nodes(
         &self,

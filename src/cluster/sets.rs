@@ -13,12 +13,14 @@ use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use super::message::{ASK, MALFORMED, RECOVER, Reply, Request, STATE, decode, encode};
 use crate::{
     node::{
+        Node,
         error::{Code, Error, Result},
         replication::Advertised,
         zone_state::ZONE_FIELD,
     },
     replica_set::link::{Link, LinkError},
     replication::{
+        failover::successor_in_maps,
         peer::{NoReply, Peer},
         status::Status,
     },
@@ -58,6 +60,15 @@ pub(super) trait Transport: Send + Sync {
     /// Asks a spare for its zone. `own` is the address of the caller.
     fn zone(&self, _of: &Address, _own: &str) -> BoxFuture<'static, Option<String>> {
         Box::pin(async { None })
+    }
+
+    /// As [`successor_in_maps`].
+    fn successor<'a>(
+        &'a self,
+        _of: &'a Node,
+        _join: Option<&'a Address>,
+    ) -> BoxFuture<'a, Result<Option<Address>>> {
+        Box::pin(async { Ok(None) })
     }
 }
 
@@ -105,6 +116,14 @@ impl Transport for Links {
                 tokio::time::timeout(STATUS_MAX, peer.greet(&own, true)).await.ok()?.ok()?;
             hello[ZONE_FIELD].as_str().map(str::to_owned)
         })
+    }
+
+    fn successor<'a>(
+        &'a self,
+        of: &'a Node,
+        join: Option<&'a Address>,
+    ) -> BoxFuture<'a, Result<Option<Address>>> {
+        Box::pin(successor_in_maps(of, join, self.key.as_ref()))
     }
 
     fn status(&self, of: &Address) -> Probed {

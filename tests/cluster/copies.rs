@@ -6,6 +6,7 @@
 mod detached;
 mod fenced;
 mod promoted;
+mod replaced;
 
 use std::{
     fs, io,
@@ -129,6 +130,28 @@ fn cut_off_replica(primary: &Node, key: &str) -> Node {
     let stored = fs::read_to_string(&role).unwrap();
     fs::write(role, stored.replace(&url(primary), &url(&replica))).unwrap();
     primary.site.start("replica", &["--replica-of", &url(&replica)])
+}
+
+/// Replaces the node of `set` by a read replica, which takes the write `later` from the other set. Both end up killed.
+fn replace_and_kill(live: &mut Live, set: usize) -> Node {
+    let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
+    let mut successor =
+        live.site.start(format!("after-{}", original.name), &["--replica-of", &url(original)]);
+    eventually(|| has(&successor, key, "live"));
+    original.kill();
+    promote(&successor);
+    if set == 0 {
+        other.set_flags(&["--join", &url(&successor)]).restart();
+    }
+    eventually(|| lists(other, set, &successor));
+    eventually(|| put(other, key, "later") < 300);
+    successor.kill();
+    successor
+}
+
+/// Whether the map of `node` lists `listed` for a set.
+fn lists(node: &Node, set: usize, listed: &Node) -> bool {
+    map(node)["sets"][set].to_string().contains(&listed.http.to_string())
 }
 
 /// Listens at the address of a stopped node.

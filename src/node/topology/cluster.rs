@@ -275,9 +275,15 @@ impl Topology {
     /// Whether the other sets send their writes to this node. It then steps down for no promoted replica, which would lack them.
     pub(crate) fn is_in_service(&self) -> bool {
         let Some((first, latest)) = *self.cluster.reports.read() else { return false };
-        latest.saturating_sub(first) >= IN_SERVICE_AFTER
-            && self.storage.uptime_since(latest) < REPORT_GAP_MAX
-            && !self.is_refused()
+        latest.saturating_sub(first) >= IN_SERVICE_AFTER && self.has_recent_report() && !self.is_refused()
+    }
+
+    /// Whether the last accepted report is so recent that no other node can have replaced this set since.
+    pub(crate) fn has_recent_report(&self) -> bool {
+        self.cluster
+            .reports
+            .read()
+            .is_some_and(|(_, latest)| self.storage.uptime_since(latest) < REPORT_GAP_MAX)
     }
 
     /// As [`is_fenced`](Self::is_fenced), but by the current configuration.

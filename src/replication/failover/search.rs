@@ -86,16 +86,7 @@ impl History {
         let is_later = |term: u64| term > self.term && status.data_set == show_id(self.data_set);
         let (name, _) = extras.successor.as_ref().filter(|(_, term)| is_later(*term))?;
         let named = Address::named(name, at.host()).ok().filter(|named| !is_own(named))?;
-        self.confirm(named, at, key).await
-    }
-
-    /// Returns the successor that the node `at` has `named`, unless it denies its promotion, which may have been interrupted.
-    pub(super) async fn confirm(
-        &self,
-        named: Address,
-        at: &Address,
-        key: Option<&PeerKey>,
-    ) -> Option<Address> {
+        // The promotion may have been interrupted.
         match ask(&named, key).await {
             Ok(answer) => answer
                 .is_some_and(|(status, _)| self.is_older_than(&status) && !status.is_independent())

@@ -5,7 +5,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::vfs::Vfs;
+use emberkeep_storage::{Role, vfs::Vfs};
 use futures_util::{FutureExt, future::join_all};
 use tokio::{
     sync::watch,
@@ -113,13 +113,16 @@ impl Search {
     /// Asks the other sets of the cluster, which only the loaded `node` knows. Then as [`before_load`](Self::before_load), if all
     /// that took long. Meanwhile a replica could be promoted without force.
     pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Address>> {
-        let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
-        // A set also starts while the first one is down.
-        let in_maps =
-            successor_in_maps(node, None, primary.key, primary.is_own).map(Result::unwrap_or_default);
-        if let Some(successor) = self.finish(in_maps)? {
-            return Ok(Some(successor));
+        if node.role() == Role::Primary && !node.is_member() && node.placement().is_some() {
+            // A set also starts while the first one is down.
+            let in_maps = successor_in_maps(node, None, primary.key).map(Result::unwrap_or_default);
+            if let Some(successor) =
+                self.finish(in_maps.map(|listed| listed.filter(|at| !(primary.is_own)(at))))?
+            {
+                return Ok(Some(successor));
+            }
         }
+        let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
         *self.stage.lock() = Stage::Loaded;
         if since.elapsed() > LONG_LOAD { self.run(primary) } else { Ok(self.noticed()) }
     }
@@ -187,7 +190,7 @@ impl Search {
         // The look-up of a host name may still run.
         runtime.shutdown_background();
         if let Some(found) = &found {
-            tracing::warn!("{found} was promoted in place of this server, so this server follows it now");
+            tracing::warn!("{found} has replaced this server, so this server follows it now");
         }
         Ok(found)
     }

@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use super::{Live, REFUSED, cut_off_replica, has, map, promote, put, store_own_key, url};
+use super::{
+    Live, REFUSED, cut_off_replica, has, lists, map, promote, put, replace_and_kill, store_own_key, url,
+};
 use crate::support::{Node, ReplyExt, Security, wait::eventually};
 
 #[test]
@@ -26,28 +28,6 @@ fn the_successor_of_a_lost_first_set_warns_until_the_other_sets_join_it() {
     eventually(|| replica.health().contains("with --join"));
     second.set_flags(&["--join", &url(&replica)]).restart();
     eventually(|| has(&second, &keys[0], "live") && replica.run("status").code == Some(0));
-}
-
-/// Replaces the node of `set` by a read replica, which takes the write `later` from the other set. Both end up killed.
-fn replace_and_kill(live: &mut Live, set: usize) -> Node {
-    let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
-    let mut successor =
-        live.site.start(format!("after-{}", original.name), &["--replica-of", &url(original)]);
-    eventually(|| has(&successor, key, "live"));
-    original.kill();
-    promote(&successor);
-    if set == 0 {
-        other.set_flags(&["--join", &url(&successor)]).restart();
-    }
-    eventually(|| lists(other, set, &successor));
-    eventually(|| put(other, key, "later") < 300);
-    successor.kill();
-    successor
-}
-
-/// Whether the map of `node` lists `listed` for a set.
-fn lists(node: &Node, set: usize, listed: &Node) -> bool {
-    map(node)["sets"][set].to_string().contains(&listed.http.to_string())
 }
 
 #[test]

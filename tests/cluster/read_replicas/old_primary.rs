@@ -10,7 +10,7 @@ use crate::support::{Node, Security, Site, budget, wait::eventually};
 /// Starts a node, and checks that it follows `successor` before it serves.
 fn starts_as_replica_of(node: &mut Node, successor: &Node) {
     node.serve();
-    let decision = format!(":{} was promoted in place of this server", successor.http.port());
+    let decision = format!(":{} has replaced this server", successor.http.port());
     assert!(node.output().contains(&decision), "{}", node.output());
     assert_eq!(node.info("role"), "slave");
 }
