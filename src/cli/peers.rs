@@ -188,13 +188,13 @@ pub(super) fn opening(
 }
 
 /// Runs a `search` for the successor of the server with these settings.
-pub(super) fn find_successor(
+pub(super) fn find_successor<T>(
     settings: &ServerSettings,
     http: &TcpListener,
     vfs: &Arc<dyn Vfs>,
     key: Option<&PeerKey>,
-    search: impl FnOnce(&Primary<'_>) -> Result<Option<Address>>,
-) -> Result<Option<Address>> {
+    search: impl FnOnce(&Primary<'_>) -> Result<Option<T>>,
+) -> Result<Option<T>> {
     // Others may know this node by the address that it announces.
     let announced = settings.peers.advertise.as_ref().map(Address::authority);
     let is_own = |address: &Address| is_own(address, http) || announced == Some(address.authority());

@@ -54,6 +54,8 @@ use crate::{
         directory::create_dirs,
         error::{Code, Error, Result},
         replication::Names,
+        role::origin::REPLACED,
+        takeover::Replaced,
         traffic::History,
         users::DEFAULT_USER,
     },
@@ -62,7 +64,10 @@ use crate::{
         driver::{Driver, Options, Start},
         healing::open_checked,
     },
-    replication::{link, messages},
+    replication::{
+        failover::{Primary, log_successor},
+        link, messages,
+    },
     resp::{self, EarlyClient, LoadState, RedisConf},
     settings::Config,
 };
@@ -154,16 +159,19 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         })
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     node.set_names(names);
+    if !node.topology().is_detached() {
+        let search = |own: &Primary<'_>| loading.search.after_load(own, &node);
+        match peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), search)? {
+            Some(Replaced::By(successor)) => {
+                log_successor(&successor);
+                node.hand_over(successor)?;
+            }
+            Some(Replaced::InPlace) => startup.mark_detached(&node, REPLACED)?,
+            None => {}
+        }
+    }
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
-    if is_attached
-        && let Some(successor) =
-            peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), |own| {
-                loading.search.after_load(own, &node)
-            })?
-    {
-        node.hand_over(successor)?;
-    }
     notices.abort();
     node.protect(operator_key.as_deref(), settings.access.insecure_no_auth);
     node.set_rate_limit(settings.access.rate_limit);

@@ -306,6 +306,7 @@ impl Cluster {
             self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
             self.node.topology().note_report();
+            self.end_promotion().await;
             self.confirm_map().await?;
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.topology().is_fenced()) else {
@@ -341,6 +342,9 @@ impl Cluster {
         if sets().any(|set| set != FIRST && is_heard(set)) {
             self.node.topology().note_report();
         }
+        if all_reported && self.node.topology().is_in_service() && self.node.topology().is_taking_over() {
+            self.end_own_takeover().await?;
+        }
         // An old map may lack whole sets, so a restored one waits in any case.
         let is_confirmed = is_fenced && has_waited && all_reported;
         if is_confirmed || !memory.has_no_rival && begins_round {
@@ -348,10 +352,11 @@ impl Cluster {
             // A silent set may be reporting to a rival that has missed this check.
             memory.has_no_rival = all_reported;
         }
-        if is_fenced {
-            return if is_confirmed { self.confirm_map().await } else { Ok(()) };
+        if is_confirmed {
+            self.end_own_takeover().await?;
+            return self.confirm_map().await;
         }
-        if !has_waited && !sets().all(is_heard) {
+        if is_fenced || !has_waited && !sets().all(is_heard) {
             return Ok(());
         }
         self.rebalance(&mut memory.rebalance).await
@@ -359,6 +364,11 @@ impl Cluster {
 
     async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
         if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
+            // A fenced set takes over when its rival is down, which a replaced one must not.
+            match self.step_down_if_replaced(None).await {
+                Err(error) if error.code() != Code::Behind => return Err(error),
+                _ => {}
+            }
             self.node.topology().note_conflict(refusal.detail());
             self.node.wait_for(self.node.topology().set_fenced(true)?).await?;
         }

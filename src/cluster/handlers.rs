@@ -38,6 +38,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
         run_blocking,
+        takeover::Replaced,
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
     placement::{FIRST, Map, Placement},
@@ -211,6 +212,10 @@ impl Cluster {
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
     pub(super) async fn take_over(&self, common: ClusterMetadata) -> Result<()> {
+        // With that map, this set could no longer tell.
+        if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
+            return Err(self.step_down(Replaced::InPlace).await);
+        }
         if !common.key_rules.is_empty() {
             // A set that was drained, or restored from an older backup, has missed the upgrade of its cluster.
             self.node.config().upgrade_format_to(FORMAT_OPERATIONS).await?;
@@ -269,11 +274,11 @@ impl Cluster {
                     self.check_limits(max_key, max_value)?;
                     self.join(&data_set, nodes, &asked).await
                 }
-                Request::Report { number, data_set, nodes, epoch, shortage, failure } => {
+                Request::Report { number, data_set, nodes, epoch, shortage, failure, takeover } => {
                     self.setbacks().set_reason(number, failure);
                     self.node.topology().hear_shortage(number, shortage);
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
-                    self.note(number, &data_set, nodes, epoch).await
+                    self.note(number, &data_set, nodes, epoch, takeover).await
                 }
                 Request::Restart(id) => self.decide(|placement| placement.map.restart(id)).await,
                 Request::Complete(id) => {
@@ -432,7 +437,14 @@ impl Cluster {
     }
 
     /// Handles the report of another set.
-    async fn note(&self, number: u16, data_set: &str, nodes: Vec<Advertised>, epoch: u64) -> Result<Reply> {
+    async fn note(
+        &self,
+        number: u16,
+        data_set: &str,
+        nodes: Vec<Advertised>,
+        epoch: u64,
+        takeover: Option<u64>,
+    ) -> Result<Reply> {
         let placement = self.placement()?;
         let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
         if let Some(known) = known {
@@ -455,7 +467,10 @@ impl Cluster {
                 "the first set was restored, and waits until all sets have reported",
             ));
         }
-        if known.is_some_and(|known| known.nodes != nodes) {
+        if let Some(run) = known.and(takeover) {
+            self.node.wait_for(self.node.topology().record_takeover(number, run)?).await?;
+        }
+        if known.is_some_and(|known| known.nodes != nodes || takeover.is_some()) {
             return self.decide(|placement| placement.map.report(number, nodes)).await;
         }
         match placement.map.epoch > epoch {
@@ -502,8 +517,8 @@ impl Cluster {
     }
 
     pub(super) fn report(&self, placement: &Placement) -> Result<Request> {
-        let (data_set, nodes, shortage) =
-            (self.data_set()?, self.own_names(), self.node.topology().shortage());
+        let topology = self.node.topology();
+        let (data_set, nodes, shortage) = (self.data_set()?, self.own_names(), topology.shortage());
         let (number, epoch) = (placement.own, placement.map.epoch);
         Ok(Request::Report {
             number,
@@ -512,6 +527,8 @@ impl Cluster {
             epoch,
             shortage,
             failure: self.setbacks().reason(number),
+            takeover: (!topology.has_recent_report() && topology.is_taking_over())
+                .then(|| topology.short_run()),
         })
     }
 }

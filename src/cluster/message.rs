@@ -77,6 +77,9 @@ pub(super) enum Request {
         /// Why the last move to the set has failed. Release 0.2.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         failure: Option<String>,
+        /// The short id of the primary's run, if the set takes over. Release 0.2.0 omits it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        takeover: Option<u64>,
     },
     /// Asks the first set for a new number of a move. Attempts with the old number can't complete it any more.
     Restart(u64),

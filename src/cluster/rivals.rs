@@ -15,32 +15,51 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
-        role::{is_same, origin::Origin},
+        role::{is_same, origin::REPLACED},
         run_blocking,
+        takeover::Replaced,
     },
     placement::{Advertised, FIRST, Map, Set},
     replication::{peer::NoReply, status::Status},
 };
 
 impl Cluster {
-    /// Stops serving if the other sets list a successor in place of this set. A single node follows it. A member cannot, so it
-    /// restarts detached, as does each later primary of its set.
+    /// Stops serving if the other sets know a successor of this set. In a replica set, each later primary does the same.
     ///
     /// # Errors
-    /// `ReadOnly` if there is a successor; `Behind` if the first set does not answer; `Io`.
+    /// `Behind` if the first set does not answer; those of [`step_down`](Self::step_down).
     pub(super) async fn step_down_if_replaced(&self, join: Option<&Address>) -> Result<()> {
-        let Some(successor) = self.transport.successor(&self.node, join).await? else { return Ok(()) };
-        let (node, why) = (self.node.clone(), format!("{successor} has replaced its replica set"));
-        let replaced = Error::new(Code::ReadOnly, format!("this node steps down, because {why}"));
-        let step_down = move || {
-            if !node.is_member() {
-                return node.hand_over(successor).map(drop);
-            }
-            Origin::Detached(why).save(&*node.storage().vfs(), node.data_dir(), None)?;
-            node.topology().request_restart();
-            Ok(())
-        };
-        run_blocking(step_down).await.and(Err(replaced))
+        match self.transport.successor(&self.node, join).await? {
+            Some(replaced) => Err(self.step_down(replaced).await),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the error that ends the work of this primary: `ReadOnly`, or why it could not step down.
+    pub(super) async fn step_down(&self, replaced: Replaced) -> Error {
+        let node = self.node.clone();
+        let failure = run_blocking(move || node.topology().step_down(replaced)).await.err();
+        failure.unwrap_or_else(|| {
+            Error::new(Code::ReadOnly, format!("this node steps down, because {REPLACED}"))
+        })
+    }
+
+    /// Ends a takeover of the first set, which all others have reported to.
+    pub(super) async fn end_own_takeover(&self) -> Result<()> {
+        let topology = self.node.topology();
+        self.node.wait_for(topology.record_takeover(FIRST, topology.short_run())?).await?;
+        self.end_promotion().await;
+        Ok(())
+    }
+
+    /// Ends the takeover of a promoted node that the cluster has accepted. After a failure, the next round repeats this.
+    pub(super) async fn end_promotion(&self) {
+        let node = self.node.clone();
+        if node.topology().has_open_promotion()
+            && let Err(error) = run_blocking(move || node.topology().end_promotion()).await
+        {
+            tracing::debug!("the end of the promotion is not stored yet: {error}");
+        }
     }
 
     /// As [`check`], and reports a refusal to the operator.

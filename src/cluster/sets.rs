@@ -16,6 +16,7 @@ use crate::{
         Node,
         error::{Code, Error, Result},
         replication::Advertised,
+        takeover::Replaced,
         zone_state::ZONE_FIELD,
     },
     replica_set::link::{Link, LinkError},
@@ -67,7 +68,7 @@ pub(super) trait Transport: Send + Sync {
         &'a self,
         _of: &'a Node,
         _join: Option<&'a Address>,
-    ) -> BoxFuture<'a, Result<Option<Address>>> {
+    ) -> BoxFuture<'a, Result<Option<Replaced>>> {
         Box::pin(async { Ok(None) })
     }
 }
@@ -122,8 +123,8 @@ impl Transport for Links {
         &'a self,
         of: &'a Node,
         join: Option<&'a Address>,
-    ) -> BoxFuture<'a, Result<Option<Address>>> {
-        Box::pin(successor_in_maps(of, join, self.key.as_ref()))
+    ) -> BoxFuture<'a, Result<Option<Replaced>>> {
+        Box::pin(successor_in_maps(of, join, self.key.as_ref(), |_| false))
     }
 
     fn status(&self, of: &Address) -> Probed {

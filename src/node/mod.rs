@@ -106,7 +106,7 @@ pub(crate) use self::{
     storage::Storage,
     storage::policy::Policy,
     time::skew,
-    topology::{Topology, recovery, zone_state},
+    topology::{Topology, recovery, takeover, zone_state},
 };
 pub use self::{
     entries::{

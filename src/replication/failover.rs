@@ -15,7 +15,7 @@ use tokio::time::sleep;
 pub(super) use self::search::watch_replicas;
 pub(crate) use self::{
     cluster_map::successor_in_maps,
-    startup::{Notice, Primary, Search},
+    startup::{Notice, Primary, Search, log_successor},
 };
 pub use self::{search::History, startup::find_successor};
 use super::{

@@ -145,8 +145,17 @@ fn replace_and_kill(live: &mut Live, set: usize) -> Node {
     }
     eventually(|| lists(other, set, &successor));
     eventually(|| put(other, key, "later") < 300);
+    // The successor of the first set would wait for a third one too.
+    if map(other)["sets"][2].is_null() {
+        wait_for_end_of_promotion(&successor);
+    }
     successor.kill();
     successor
+}
+
+/// Waits until a promoted node has stored that it needs to inform its old primary no more.
+fn wait_for_end_of_promotion(node: &Node) {
+    eventually(|| fs::read_to_string(node.data_dir.join("ROLE")).unwrap().contains(r#""left_knows":true"#));
 }
 
 /// Whether the map of `node` lists `listed` for a set.

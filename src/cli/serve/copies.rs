@@ -26,7 +26,7 @@ use crate::{
         replication::{Advertised, show_id},
         role::{
             Decision,
-            origin::{Origin, SUPERSEDED},
+            origin::{Origin, REPLACED, SUPERSEDED},
             restored,
         },
     },
@@ -76,7 +76,7 @@ impl Startup<'_> {
             return self.unless_duplicate(open(None)?, &decision, is_copy);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
-        let is_read_only = follows || founds_set;
+        let is_read_only = follows || founds_set || origin == Origin::Detached(REPLACED.to_owned());
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
@@ -98,8 +98,8 @@ impl Startup<'_> {
         if !has_peers && !founds_set {
             return self.unless_duplicate((node, None), &decision, is_copy);
         }
-        if let Some(original) = self.find_original(&node)? {
-            return self.detach(node, &still_answers(&original));
+        if let Some(why) = self.find_original(&node, is_copy)? {
+            return self.detach(node, &why);
         }
         // The node may now call other nodes, and must do so before it opens its data.
         if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
@@ -155,9 +155,9 @@ impl Startup<'_> {
         let is_taking_over = decision.left.is_some() && !decision.left_knows;
         if node.role() == Role::Primary
             && !is_taking_over
-            && let Some(original) = self.find_original(&node)?
+            && let Some(why) = self.find_original(&node, is_copy)?
         {
-            return self.detach(node, &still_answers(&original));
+            return self.detach(node, &why);
         }
         let mut origin = Origin::Original;
         if is_copy && node.placement().is_some() {
@@ -173,9 +173,21 @@ impl Startup<'_> {
     }
 
     fn detach(&self, node: Node, why: &str) -> Result<Opened> {
+        self.mark_detached(&node, why).map(|()| (node, None))
+    }
+
+    /// Detaches the node, also for later startups.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(super) fn mark_detached(&self, node: &Node, why: &str) -> Result<()> {
         Origin::Detached(why.to_owned()).save(&*self.vfs, node.data_dir(), None)?;
         if why == SUPERSEDED {
             node.topology().note_superseded();
+        }
+        // Clients of the cluster may still connect to it.
+        if why == REPLACED && node.role() == Role::Primary {
+            node.engine().demote().map_err(Error::from_engine)?;
         }
         // Not `--advertise`: it may have been copied too.
         let address = |listener: &TcpListener| {
@@ -184,7 +196,7 @@ impl Startup<'_> {
         let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         let http = address(self.http).and_then(|at| format!("{scheme}://{}", at.authority()).parse().ok());
         node.topology().detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }));
-        Ok((node, None))
+        Ok(())
     }
 
     /// Whether the member with this id runs at this address. This process accepts no link yet.
@@ -194,8 +206,8 @@ impl Startup<'_> {
         run(async { matches!(timeout(ANSWER_DEADLINE, linked).await, Ok(Ok(_))) })
     }
 
-    /// Another node that the cluster map lists for this set, and that still serves it.
-    fn find_original(&self, node: &Node) -> Result<Option<Address>> {
+    /// Looks for another node that the cluster map lists for this set, and that serves it. Returns the reason to detach.
+    fn find_original(&self, node: &Node, is_copy: bool) -> Result<Option<String>> {
         let others: Vec<_> =
             own_set(node.topology()).into_iter().filter(|at| !is_own(at, self.http)).collect();
         if others.is_empty() {
@@ -205,7 +217,9 @@ impl Startup<'_> {
         let serves = async |at: Address| {
             let peer = Peer::new(at.clone(), self.key.cloned());
             let status = timeout(ANSWER_DEADLINE, peer.status()).await.ok()?.ok()?;
-            (status.data_set == data_set && (status.is_primary() || !status.members.is_empty())).then_some(at)
+            let is_successor = !is_copy && status.term() > Some(node.stats().appended.term());
+            (status.data_set == data_set && (status.is_primary() || !status.members.is_empty()))
+                .then(|| if is_successor { REPLACED.to_owned() } else { still_answers(&at) })
         };
         Ok(run(join_all(others.into_iter().map(serves)))?.into_iter().flatten().next())
     }

@@ -78,7 +78,13 @@ pub(in crate::node) struct Document {
     /// Only in format version 4.
     #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
     pub key_rules: KeyRules,
+    /// Only in format version 4.
+    #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
+    pub takeovers: Takeovers,
 }
+
+/// The last takeover of each set of a cluster, by its number: the epoch, and the short id of the successor's run.
+pub(crate) type Takeovers = BTreeMap<u16, (u64, u64)>;
 
 /// An import that repeats the writes of another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,7 +172,11 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.joins.is_empty() || !self.users.revoked.is_empty() || !self.key_rules.is_empty() {
+        if !self.joins.is_empty()
+            || !self.users.revoked.is_empty()
+            || !self.key_rules.is_empty()
+            || !self.takeovers.is_empty()
+        {
             FORMAT_OPERATIONS
         } else if !self.zones.is_empty()
             || !self.scaling.is_empty()
@@ -358,6 +368,7 @@ impl ConfigStore {
         if self.format_version() < FORMAT_OPERATIONS {
             // The first set of a cluster may have that format before this one.
             document.users.revoked.clear();
+            document.takeovers.clear();
         }
         document.format = document.format_needed().into();
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");

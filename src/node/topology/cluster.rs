@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -17,7 +17,12 @@ use emberkeep_client::Address;
 use emberkeep_storage::{AckBarrier, Lsn};
 use serde::{Deserialize, Serialize};
 
-use super::{Topology, role::origin::SUPERSEDED, throttle::Throttle};
+use super::{
+    Topology,
+    role::origin::{REPLACED, SUPERSEDED},
+    takeover::Takeovers,
+    throttle::Throttle,
+};
 use crate::{
     name,
     node::{
@@ -82,6 +87,8 @@ pub struct ClusterState {
     conflict: RwLock<Option<(Duration, String)>>,
     /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
     reports: RwLock<Option<(Duration, Duration)>>,
+    /// The term of the last promotion of this node that the cluster has accepted.
+    pub(super) accepted_term: AtomicU64,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }
@@ -124,6 +131,8 @@ pub struct ClusterMetadata {
     pub(crate) users: Users,
     #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
     pub(crate) key_rules: KeyRules,
+    #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
+    pub(crate) takeovers: Takeovers,
 }
 
 // The name in earlier releases.
@@ -131,7 +140,7 @@ pub use self::ClusterMetadata as Common;
 
 impl ClusterMetadata {
     pub(super) fn of(
-        Document { placement, keys, is_protected, zones, scaling, users, key_rules, .. }: Document,
+        Document { placement, keys, is_protected, zones, scaling, users, key_rules, takeovers, .. }: Document,
     ) -> Option<ClusterMetadata> {
         placement.map(|placement| ClusterMetadata {
             map: placement.map,
@@ -141,6 +150,7 @@ impl ClusterMetadata {
             scaling,
             users,
             key_rules,
+            takeovers,
         })
     }
 
@@ -190,6 +200,7 @@ impl Topology {
     pub fn detach(&self, why: &str, at: Option<Advertised>) {
         let remedy = match why {
             SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and add it with `cluster add`".to_owned(),
+            REPLACED => "Stop it and the rest of its old set. To go back to them and give up the writes of their successor, see recovery.md".to_owned(),
             _ => format!(
                 "To replace the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server",
                 name::PRODUCT
@@ -278,7 +289,7 @@ impl Topology {
         latest.saturating_sub(first) >= IN_SERVICE_AFTER && self.has_recent_report() && !self.is_refused()
     }
 
-    /// Whether the last accepted report is so recent that no other node can have replaced this set since.
+    /// Whether the series of accepted reports is still unbroken.
     pub(crate) fn has_recent_report(&self) -> bool {
         self.cluster
             .reports
@@ -548,6 +559,7 @@ impl Topology {
                     self.config.require_format(FORMAT_OPERATIONS, "the stored settings of the cluster")?;
                 }
                 common.share_keys(document);
+                document.takeovers = common.takeovers;
                 if self.config.format_version() >= FORMAT_ZONES {
                     (document.zones.policy, document.scaling) = (common.zones, common.scaling);
                 }

@@ -6,6 +6,7 @@ pub(crate) mod recovery;
 pub mod role;
 mod sizing;
 mod survey;
+pub(crate) mod takeover;
 mod throttle;
 pub(crate) mod zone_state;
 

@@ -45,7 +45,7 @@ pub struct Decision {
     pub follows: Option<Address>,
     /// The former primary, if this directory was promoted.
     pub left: Option<Address>,
-    /// The old primary knows of the promotion, and takes no more writes.
+    /// The old primary knows of the promotion, and takes no more writes. Or the map of the cluster tells it.
     #[serde(default)]
     pub left_knows: bool,
     /// The nodes that have followed this one or its chain, the latest last. One of them may be promoted while this node is down.

@@ -2,7 +2,7 @@
 //!
 //! A successor that the primary cannot ask sends a [`Notice`]. A node that was promoted itself sends one meanwhile.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{convert::identity, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{Role, vfs::Vfs};
@@ -23,6 +23,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::{Names, show_id},
         role::{Decision, sources::StoredSources},
+        takeover::Replaced,
     },
     replication::peer::Peer,
     sync::Mutex,
@@ -101,7 +102,7 @@ impl Search {
     /// # Errors
     /// `Io` or `Unsupported` if the file `ROLE` cannot be read.
     pub fn before_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
-        let found = self.run(primary)?;
+        let found = self.run(primary)?.inspect(log_successor);
         let mut stage = self.stage.lock();
         *stage = match (*stage, &found) {
             (Stage::Asking, None) => Stage::Loading(Instant::now()),
@@ -112,19 +113,18 @@ impl Search {
 
     /// Asks the other sets of the cluster, which only the loaded `node` knows. Then as [`before_load`](Self::before_load), if all
     /// that took long. Meanwhile a replica could be promoted without force.
-    pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Address>> {
+    pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Replaced>> {
         if node.role() == Role::Primary && !node.is_member() && node.placement().is_some() {
             // A set also starts while the first one is down.
-            let in_maps = successor_in_maps(node, None, primary.key).map(Result::unwrap_or_default);
-            if let Some(successor) =
-                self.finish(in_maps.map(|listed| listed.filter(|at| !(primary.is_own)(at))))?
-            {
-                return Ok(Some(successor));
+            let in_maps = successor_in_maps(node, None, primary.key, primary.is_own);
+            if let Some(replaced) = self.finish(in_maps.map(Result::unwrap_or_default), Replaced::By)? {
+                return Ok(Some(replaced));
             }
         }
         let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
         *self.stage.lock() = Stage::Loaded;
-        if since.elapsed() > LONG_LOAD { self.run(primary) } else { Ok(self.noticed()) }
+        let successor = if since.elapsed() > LONG_LOAD { self.run(primary)? } else { self.noticed() };
+        Ok(successor.map(Replaced::By))
     }
 
     /// Whether this server could take writes without noticing a promotion that begins now.
@@ -172,11 +172,15 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
-        self.finish(ask_all(own, replicas, primary.key, primary.is_own))
+        self.finish(ask_all(own, replicas, primary.key, primary.is_own), identity)
     }
 
-    /// Blocks until the `search` ends or a notice arrives.
-    fn finish(&self, search: impl Future<Output = Option<Address>>) -> Result<Option<Address>> {
+    /// Blocks until the `search` ends or a notice arrives, whose sender is passed to `noticed`.
+    fn finish<T>(
+        &self,
+        search: impl Future<Output = Option<T>>,
+        noticed: fn(Address) -> T,
+    ) -> Result<Option<T>> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -184,14 +188,11 @@ impl Search {
         let found = runtime.block_on(async {
             tokio::select! {
                 found = search => found,
-                successor = once_there(&self.noticed) => Some(successor),
+                successor = once_there(&self.noticed) => Some(noticed(successor)),
             }
         });
         // The look-up of a host name may still run.
         runtime.shutdown_background();
-        if let Some(found) = &found {
-            tracing::warn!("{found} has replaced this server, so this server follows it now");
-        }
         Ok(found)
     }
 
@@ -208,6 +209,11 @@ impl Search {
         };
         join_all(uninformed.into_iter().map(inform)).await;
     }
+}
+
+/// Logs that a starting primary will follow this node.
+pub(crate) fn log_successor(successor: &Address) {
+    tracing::warn!("{successor} has replaced this server, so this server follows it now");
 }
 
 async fn once_there<T: Clone>(value: &watch::Sender<Option<T>>) -> T {

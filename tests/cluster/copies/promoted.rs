@@ -4,6 +4,7 @@ use std::fs;
 
 use super::{
     Live, REFUSED, cut_off_replica, has, lists, map, promote, put, replace_and_kill, store_own_key, url,
+    wait_for_end_of_promotion,
 };
 use crate::support::{Node, ReplyExt, Security, wait::eventually};
 
@@ -199,7 +200,7 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
         (stored["left"], stored["left_knows"]) = (url(original).into(), false.into());
         fs::write(&role, stored.to_string()).unwrap();
         replica.set_flags(&[]).serve();
-        eventually(|| fs::read_to_string(&role).unwrap().contains(r#""left_knows":true"#));
+        wait_for_end_of_promotion(&replica);
         assert_eq!(original.info("role"), "master");
         let health = original.health();
         assert!(health.contains(&format!("{} was promoted", url(&replica))), "{health}");

@@ -3,13 +3,17 @@
 //! Regression: while the successor was down, the original took its place in the map, and the successor's writes read as their old
 //! values.
 
+use std::thread;
+
 use super::*;
+
+const REPLACED: &str = "other nodes have replaced its set";
 
 /// Starts a single node, which must follow the listed `successor` from its first request.
 fn starts_behind(original: &mut Node, successor: &Node, key: &str) {
     original.serve();
-    original.says(&format!("{} has replaced this server", url(successor)));
     assert_eq!(original.info("role"), "slave");
+    original.says(&format!("{} has replaced this server", url(successor)));
     assert!(successor.is_running() || put(original, key, "lost") >= 400);
 }
 
@@ -71,9 +75,7 @@ fn an_original_follows_a_refused_replica_that_has_replaced_it_later() {
     let Live { sets: [first, mut second], keys: [_, key], .. } = Live::start();
     let replica = cut_off_replica(&second, &key);
     promote(&replica);
-    eventually(|| {
-        fs::read_to_string(replica.data_dir.join("ROLE")).unwrap().contains(r#""left_knows":true"#)
-    });
+    wait_for_end_of_promotion(&replica);
     eventually(|| replica.health().contains(REFUSED));
     second.kill();
     eventually(|| lists(&first, 1, &replica) && put(&first, &key, "later") < 300);
@@ -103,6 +105,126 @@ fn a_node_that_has_missed_its_own_move_serves_there_and_needs_a_promotion_elsewh
 }
 
 #[test]
+fn an_original_that_was_replaced_between_two_reports_follows_its_successor() {
+    let Live { sets: [mut first, second], keys: [_, key], site } = Live::start();
+    let mut copy = site.node(restore(&second, ""), &[]);
+    copy.run_offline("cluster attach").is(0, &[]);
+    second.signal("STOP");
+    // It forgets the reports of the original, and so accepts the copy at once.
+    first.restart();
+    copy.serve();
+    eventually(|| lists(&first, 1, &copy));
+    second.signal("CONT");
+    eventually(|| second.info("role") == "slave" && put(&first, &key, "later") < 300);
+}
+
+#[test]
+fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_nodes() {
+    for is_recovered in [false, true] {
+        let mut live = Cluster::of(&[if is_recovered { 3 } else { 1 }, 1], &[]);
+        let (key, second) = (live.key_of_set(1), live.len() - 1);
+        let mut successor = if is_recovered {
+            eventually(|| live[2].client().ok("GET", &key_target(&key), &[ONE], b"").is_ok());
+            live[2].kill();
+            live.site.node(&live[2].data_dir, &[])
+        } else {
+            let mut replica = live.site.start("replica", &["--replica-of", &url(&live[0])]);
+            eventually(|| has(&replica, &key, ""));
+            replica.kill();
+            replica
+        };
+        for weight in [2, 1] {
+            live[0].insist("POST", &format!("/cluster/sets/2?weight={weight}"), b"");
+            live.wait_for_weights(&[1, weight]);
+        }
+        live[..second].iter_mut().for_each(Node::kill);
+        if is_recovered {
+            successor.run_offline("cluster recover --accept-data-loss").is(0, &[]);
+        }
+        let advertise = format!("--advertise={}", url(&successor));
+        successor.set_flags(&[&advertise]).serve();
+        if !is_recovered {
+            live.site.run(&format!("promote --force {}", url(&successor))).is(0, &[]);
+        }
+        // The first set plans after five seconds, and then asks again.
+        thread::sleep(Duration::from_secs(8));
+        assert_eq!(successor.info("role"), "master");
+        if !is_recovered {
+            live[second].set_flags(&["--join", &url(&successor)]).restart();
+            eventually(|| lists(&live[second], 0, &successor));
+        }
+    }
+}
+
+#[test]
+fn a_forced_promotion_stands_although_the_node_stores_a_setting() {
+    let mut live = Live::start();
+    replace_and_kill(&mut live, 0);
+    let [first, second] = &mut live.sets;
+    first.serve();
+    live.site.run(&format!("promote --force {}", url(first))).is(0, &[]);
+    first.kill();
+    configure(&first.data_dir, |_| ());
+    first.serve();
+    assert_eq!(first.info("role"), "master");
+    second.set_flags(&["--join", &url(first)]).restart();
+    eventually(|| has(second, &live.keys[0], "live"));
+}
+
+/// Replaces the node of `set` by a restored copy at its address, which takes the write `later`. Returns the stopped original.
+fn replace_in_place(live: &mut Live, set: usize) -> Node {
+    let original = live.site.node(&live.sets[set].data_dir, &[]);
+    live.sets[set].data_dir = restore(&live.sets[set], "");
+    attach(&mut live.sets[set]);
+    eventually(|| put(&live.sets[1 - set], &live.keys[set], "later") < 300);
+    eventually(|| map(&live.sets[0])["epoch"] == map(&live.sets[1])["epoch"]);
+    // Makes that map durable.
+    assert!(put(&live.sets[1], &live.keys[1], "later") < 300);
+    original
+}
+
+#[test]
+fn an_original_is_read_only_if_its_successor_has_its_address() {
+    for (set, is_up, has_moved) in [(1, false, true), (1, true, true), (1, false, false), (0, false, true)] {
+        let mut live = Live::with(Security::Keys);
+        let mut original = replace_in_place(&mut live, set);
+        if !is_up {
+            live.sets[set].kill();
+        }
+        if !has_moved {
+            original.at = live.sets[set].at;
+        }
+        for _ in 0..2 {
+            original.serve();
+            assert!(put(&original, &live.keys[set], "lost") >= 400);
+            assert!(original.health().contains(REPLACED), "{}", original.health());
+            original.kill();
+        }
+        live.sets[set].restart();
+        eventually(|| has(&live.sets[1 - set], &live.keys[set], "later"));
+
+        // The way back.
+        live.sets[set].data_dir.clone_from(&original.data_dir);
+        attach(&mut live.sets[set]);
+        eventually(|| has(&live.sets[1 - set], &live.keys[set], "live"));
+    }
+}
+
+#[test]
+fn an_original_that_starts_first_at_the_address_of_its_successor_detaches_later() {
+    for set in [0, 1] {
+        let mut live = Live::start();
+        let original = replace_in_place(&mut live, set);
+        live.sets.iter_mut().for_each(Node::kill);
+        live.sets[set].data_dir.clone_from(&original.data_dir);
+        live.sets[set].serve();
+        live.sets[1 - set].serve();
+        eventually(|| live.sets[set].health().contains(REPLACED));
+        assert!(put(&live.sets[1 - set], &live.keys[set], "lost") >= 400);
+    }
+}
+
+#[test]
 fn the_members_of_a_replaced_set_detach_until_they_are_attached() {
     for (sizes, set, is_recovered) in [([1, 3], 1, false), ([1, 3], 1, true), ([3, 1], 0, false)] {
         let mut live = Cluster::plan(&Site::with(Security::Keys), &sizes, &[]).start();
@@ -129,7 +251,7 @@ fn the_members_of_a_replaced_set_detach_until_they_are_attached() {
         successor.kill();
 
         members.iter().for_each(|member| live[*member].spawn());
-        let is_detached = |member: &&usize| live[**member].health().contains("has replaced its replica set");
+        let is_detached = |member: &&usize| live[**member].health().contains(REPLACED);
         eventually(|| members.iter().filter(is_detached).count() == members.len() - 1);
         assert!(lists(&live[other], set, &successor));
         successor.serve();

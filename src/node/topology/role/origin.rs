@@ -33,6 +33,8 @@ use crate::node::{
 
 /// Why a member of a lost site is detached when it returns. The text is stored, so it must not change.
 pub(crate) const SUPERSEDED: &str = "its replica set was recovered without it in another zone";
+/// Why a node is detached, and read-only, when it returns after a takeover. The text is stored, so it must not change.
+pub(crate) const REPLACED: &str = "other nodes have replaced its set in the cluster";
 
 const TEMPORARY: &str = "ORIGIN.tmp";
 const VERSION: u16 = 1;

@@ -1,0 +1,110 @@
+//! A *takeover*: a promoted read replica, an attached copy or a recovered member replaces the nodes of a set in a cluster.
+//!
+//! The successor may have the addresses of the old nodes. So from format version 4 the first set records each set's last takeover.
+//! The replaced nodes have an older map than that, and lack the successor's run.
+
+use std::sync::atomic::Ordering;
+
+use emberkeep_client::Address;
+use emberkeep_storage::AckBarrier;
+
+use super::{
+    Topology,
+    role::origin::{Origin, REPLACED},
+};
+pub(crate) use crate::node::configuration::document::Takeovers;
+use crate::node::{
+    configuration::upgrade::FORMAT_OPERATIONS,
+    error::{Error, Result},
+    replication::Order,
+};
+
+/// What has replaced the set of this node.
+#[derive(Debug)]
+pub(crate) enum Replaced {
+    /// The map lists this node instead.
+    By(Address),
+    /// The addresses in the map do not tell the successor from this node.
+    InPlace,
+}
+
+impl Topology {
+    /// Whether an operator wants this set to replace the nodes in the map, and the cluster has not accepted it yet. That decision
+    /// may be later than any map.
+    pub(crate) fn is_taking_over(&self) -> bool {
+        // A recovery leaves no other mark than its term. An accepted node has stored a map in that term.
+        let has_inherited_map = self.placement_lsn().term() < self.term();
+        self.is_refused() || !self.log.is_member() && (has_inherited_map || self.has_open_promotion())
+    }
+
+    /// Whether this node was promoted, and the cluster has not accepted it yet.
+    pub(crate) fn has_open_promotion(&self) -> bool {
+        matches!(*self.log.replication.orders().borrow(), Order::Lead(Some(_)))
+            && self.cluster.accepted_term.load(Ordering::Relaxed) != self.term()
+    }
+
+    /// Records that the cluster has accepted this promoted node. After a restart, the map informs its old primary.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn end_promotion(&self) -> Result<()> {
+        let term = self.term();
+        self.old_primary_knows()?;
+        self.cluster.accepted_term.store(term, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn term(&self) -> u64 {
+        self.storage.engine.stats().appended.term()
+    }
+
+    /// The short id of this node's run.
+    pub(crate) fn short_run(&self) -> u64 {
+        self.storage.engine.runs().last().map_or(0, |(id, _)| shorten(*id))
+    }
+
+    /// Records on the first set that a node with this [`short_run`](Self::short_run) has taken over `set`, unless the format is too old.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) fn record_takeover(&self, set: u16, run: u64) -> Result<AckBarrier> {
+        let has_format = self.config.format_version() >= FORMAT_OPERATIONS;
+        let ((), barrier) = self.config.change_document(|document| {
+            if let Some(placement) = document.placement.as_mut().filter(|_| has_format) {
+                placement.map.epoch += 1;
+                document.takeovers.retain(|set, _| placement.map.sets.contains_key(set));
+                document.takeovers.insert(set, (placement.map.epoch, run));
+            }
+            Ok(())
+        })?;
+        Ok(barrier)
+    }
+
+    /// Whether `takeovers` shows that another node has taken over this set.
+    pub(crate) fn was_taken_over(&self, takeovers: &Takeovers) -> bool {
+        let Some(own) = self.placement() else { return false };
+        // The first set may record a delayed report of this very set again.
+        let is_own = |run| self.storage.engine.runs().iter().any(|(id, _)| shorten(*id) == run);
+        takeovers.get(&own.own).is_some_and(|(epoch, run)| *epoch > own.map.epoch && !is_own(*run))
+            && !self.is_taking_over()
+    }
+
+    /// Stops serving. A single node follows its successor. Any other node restarts as a detached copy.
+    ///
+    /// # Errors
+    /// `Io`; the errors of [`hand_over`](Self::hand_over).
+    pub(crate) fn step_down(&self, replaced: Replaced) -> Result<()> {
+        let is_member = self.log.is_member();
+        if let (Replaced::By(successor), false) = (replaced, is_member) {
+            return self.hand_over(successor).map(drop);
+        }
+        Origin::Detached(REPLACED.to_owned()).save(&*self.storage.vfs, self.storage.data_dir(), None)?;
+        self.request_restart();
+        if is_member { Ok(()) } else { self.storage.engine.demote().map(drop).map_err(Error::from_engine) }
+    }
+}
+
+/// Half of a random id, because the configuration has little room.
+fn shorten(run: [u8; 16]) -> u64 {
+    u128::from_be_bytes(run) as u64
+}
