@@ -103,9 +103,14 @@ impl Startup<'_> {
         }
         // The node may now call other nodes, and must do so before it opens its data.
         if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
+        let is_takeover = founds_set && node.placement().is_some() && node.topology().has_inherited_map();
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
-        self.unless_duplicate(open(None)?, &decision, is_copy)
+        let opened = open(None)?;
+        if is_takeover {
+            opened.0.topology().found_set_for_takeover();
+        }
+        self.unless_duplicate(opened, &decision, is_copy)
     }
 
     /// Makes the directory of a restored cluster a set of the new cluster. That names no live node, so it needs no `attach`.

@@ -89,6 +89,8 @@ pub struct ClusterState {
     reports: RwLock<Option<(Duration, Duration)>>,
     /// The term of the last promotion of this node that the cluster has accepted.
     pub(super) accepted_term: AtomicU64,
+    /// See `Topology::found_set_for_takeover`.
+    pub(super) founds_takeover: AtomicBool,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }

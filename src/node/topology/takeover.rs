@@ -32,15 +32,25 @@ impl Topology {
     /// Whether an operator wants this set to replace the nodes in the map, and the cluster has not accepted it yet. That decision
     /// may be later than any map.
     pub(crate) fn is_taking_over(&self) -> bool {
-        // A recovery leaves no other mark than its term. An accepted node has stored a map in that term.
-        let has_inherited_map = self.placement_lsn().term() < self.term();
-        self.is_refused() || !self.log.is_member() && (has_inherited_map || self.has_open_promotion())
+        self.is_refused() || self.has_open_promotion() || !self.log.is_member() && self.has_inherited_map()
     }
 
-    /// Whether this node was promoted, and the cluster has not accepted it yet.
+    /// Whether the map is from an earlier term. On a single node, that is the only mark that a recovery leaves.
+    pub(crate) fn has_inherited_map(&self) -> bool {
+        self.placement_lsn().term() < self.term()
+    }
+
+    /// Continues the takeover of a single node in the replica set that it founds, where each election begins a term.
+    pub(crate) fn found_set_for_takeover(&self) {
+        self.cluster.founds_takeover.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this node was promoted or founds a set for a takeover, and the cluster has not accepted it yet.
     pub(crate) fn has_open_promotion(&self) -> bool {
-        matches!(*self.log.replication.orders().borrow(), Order::Lead(Some(_)))
-            && self.cluster.accepted_term.load(Ordering::Relaxed) != self.term()
+        let was_promoted =
+            !self.log.is_member() && matches!(*self.log.replication.orders().borrow(), Order::Lead(Some(_)));
+        was_promoted && self.cluster.accepted_term.load(Ordering::Relaxed) != self.term()
+            || self.cluster.founds_takeover.load(Ordering::Relaxed)
     }
 
     /// Records that the cluster has accepted this promoted node. After a restart, the map informs its old primary.
@@ -51,6 +61,7 @@ impl Topology {
         let term = self.term();
         self.old_primary_knows()?;
         self.cluster.accepted_term.store(term, Ordering::Relaxed);
+        self.cluster.founds_takeover.store(false, Ordering::Relaxed);
         Ok(())
     }
 

@@ -271,3 +271,24 @@ fn the_members_of_a_replaced_set_detach_until_they_are_attached() {
         eventually(|| has(&live[other], &key, ""));
     }
 }
+
+#[test]
+fn lost_members_detach_when_they_return_to_the_addresses_of_their_recovered_set() {
+    let mut live = Cluster::of(&[1, 3], &[]);
+    let key = live.key_of_set(2);
+    live[1..].iter_mut().for_each(Node::kill);
+    live[1].run_offline("cluster recover --accept-data-loss").is(0, &[]);
+    let swap_directories = |lost: &mut [Node], extension| {
+        lost.iter_mut().for_each(|node| node.data_dir = node.data_dir.with_extension(extension));
+    };
+    swap_directories(&mut live[2..], "new");
+    let epoch = map(&live[0])["epoch"].as_u64();
+    live[1..].iter_mut().for_each(Node::spawn);
+    eventually(|| put(&live[0], &key, "later") < 300 && map(&live[0])["epoch"].as_u64() > epoch);
+    live[1..].iter_mut().for_each(Node::kill);
+
+    swap_directories(&mut live[2..], "");
+    live[2..].iter_mut().for_each(Node::spawn);
+    eventually(|| live[2..].iter().any(|node| node.health().contains(REPLACED)));
+    assert!(put(&live[0], &key, "lost") >= 400);
+}
