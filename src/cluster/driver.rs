@@ -148,6 +148,10 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
+                // Otherwise a founder would announce its takeover much later.
+                if cluster.members.is_some() && cluster.node.upstream().is_some() {
+                    cluster.node.topology().set_open_takeover(false);
+                }
                 *cluster.setbacks() = Setbacks::default();
             }
         }
@@ -285,7 +289,7 @@ impl Cluster {
             && is_new(&first, &now.map)
             && let Reply::Joined(_, common) = self.ask_first(&moved, &self.join_request(&first)?).await?
         {
-            self.take_over(common).await?;
+            self.adopt_map(common).await?;
         }
         Ok(())
     }
@@ -306,7 +310,7 @@ impl Cluster {
             self.node.access().note_first_set_asked();
             self.fence_if_refused(reported).await?;
             self.node.topology().note_report();
-            self.end_promotion().await;
+            self.end_takeover().await;
             self.confirm_map().await?;
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.topology().is_fenced()) else {
@@ -315,13 +319,19 @@ impl Cluster {
         if !placement.map.sets.contains_key(&placement.own) {
             return self.stand_by(memory, &placement).await;
         }
-        self.cancel_moves(memory, &placement, must_yield).await?;
+        // The replies to these requests bring the map, in which a replaced set could no longer find a change.
+        let may_consult = placement.own == FIRST || self.node.topology().has_recent_report();
+        if may_consult {
+            self.cancel_moves(memory, &placement, must_yield).await?;
+        }
         let size = (self.node.stats().max_bytes, placement.map.weights());
         if memory.size != size {
             memory.size = size;
             self.withdraw_failure(placement.own);
         }
-        self.begin_to_take(memory);
+        if may_consult {
+            self.begin_to_take(memory);
+        }
         self.sweep(memory).await;
         Ok(())
     }

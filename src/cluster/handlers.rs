@@ -193,13 +193,13 @@ impl Cluster {
     /// Acts on a reply of the first set.
     pub(super) async fn adopt(&self, placement: &Placement, reply: Reply) -> Result<()> {
         match reply {
-            Reply::Map(common) => self.take_over(common).await,
+            Reply::Map(common) => self.adopt_map(common).await,
             // The first set was restored from a backup, or most of its nodes were lost.
             Reply::Behind => {
                 if let Some(common) = self.node.topology().common().await? {
                     self.ask_first(placement, &Request::Learn(common)).await?;
                 }
-                match self.node.topology().is_fenced() {
+                match self.node.topology().is_taking_over() {
                     true => {
                         Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
                     }
@@ -211,7 +211,7 @@ impl Cluster {
     }
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
-    pub(super) async fn take_over(&self, common: ClusterMetadata) -> Result<()> {
+    pub(super) async fn adopt_map(&self, common: ClusterMetadata) -> Result<()> {
         // With that map, this set could no longer tell.
         if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
             return Err(self.step_down(Replaced::InPlace).await);
@@ -315,7 +315,7 @@ impl Cluster {
                 }
                 Request::Learn(mut common) => {
                     self.accept_map(&mut common.map).await?;
-                    self.take_over(common).await.map(|()| Reply::Nothing)
+                    self.adopt_map(common).await.map(|()| Reply::Nothing)
                 }
             }
         })
@@ -466,6 +466,12 @@ impl Cluster {
                 Code::Behind,
                 "the first set was restored, and waits until all sets have reported",
             ));
+        }
+        // A replaced set must not be listed again. The map tells it that.
+        if takeover.is_none()
+            && self.node.topology().takeovers().get(&number).is_some_and(|(at, _)| epoch < *at)
+        {
+            return Ok(Reply::Map(self.committed_map().await?));
         }
         if let Some(run) = known.and(takeover) {
             self.node.wait_for(self.node.topology().record_takeover(number, run)?).await?;

@@ -48,17 +48,17 @@ impl Cluster {
     pub(super) async fn end_own_takeover(&self) -> Result<()> {
         let topology = self.node.topology();
         self.node.wait_for(topology.record_takeover(FIRST, topology.short_run())?).await?;
-        self.end_promotion().await;
+        self.end_takeover().await;
         Ok(())
     }
 
-    /// Ends the takeover of a promoted node that the cluster has accepted. After a failure, the next round repeats this.
-    pub(super) async fn end_promotion(&self) {
+    /// Ends a takeover that the cluster has accepted. After a failure, the next round repeats this.
+    pub(super) async fn end_takeover(&self) {
         let node = self.node.clone();
-        if node.topology().has_open_promotion()
-            && let Err(error) = run_blocking(move || node.topology().end_promotion()).await
+        if node.topology().has_open_takeover()
+            && let Err(error) = run_blocking(move || node.topology().end_takeover()).await
         {
-            tracing::debug!("the end of the promotion is not stored yet: {error}");
+            tracing::debug!("the end of the takeover is not stored yet: {error}");
         }
     }
 

@@ -103,12 +103,12 @@ impl Startup<'_> {
         }
         // The node may now call other nodes, and must do so before it opens its data.
         if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
-        let is_takeover = founds_set && node.placement().is_some() && node.topology().has_inherited_map();
+        let founds_successor = founds_set && node.topology().has_inherited_map();
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
         let opened = open(None)?;
-        if is_takeover {
-            opened.0.topology().found_set_for_takeover();
+        if founds_successor {
+            opened.0.topology().set_open_takeover(true);
         }
         self.unless_duplicate(opened, &decision, is_copy)
     }

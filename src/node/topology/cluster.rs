@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -87,10 +87,8 @@ pub struct ClusterState {
     conflict: RwLock<Option<(Duration, String)>>,
     /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
     reports: RwLock<Option<(Duration, Duration)>>,
-    /// The term of the last promotion of this node that the cluster has accepted.
-    pub(super) accepted_term: AtomicU64,
-    /// See `Topology::found_set_for_takeover`.
-    pub(super) founds_takeover: AtomicBool,
+    /// See `Topology::has_open_takeover`.
+    pub(super) has_open_takeover: AtomicBool,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }

@@ -335,7 +335,9 @@ impl Topology {
 
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
-        self.log.replication.order(Order::Lead(self.decision()?.uninformed_primary().cloned()));
+        let left = self.decision()?.uninformed_primary().cloned();
+        self.set_open_takeover(left.is_some() || self.has_inherited_map());
+        self.log.replication.order(Order::Lead(left));
         Ok(())
     }
 

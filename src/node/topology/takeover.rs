@@ -13,11 +13,7 @@ use super::{
     role::origin::{Origin, REPLACED},
 };
 pub(crate) use crate::node::configuration::document::Takeovers;
-use crate::node::{
-    configuration::upgrade::FORMAT_OPERATIONS,
-    error::{Error, Result},
-    replication::Order,
-};
+use crate::node::error::{Error, Result};
 
 /// What has replaced the set of this node.
 #[derive(Debug)]
@@ -32,41 +28,35 @@ impl Topology {
     /// Whether an operator wants this set to replace the nodes in the map, and the cluster has not accepted it yet. That decision
     /// may be later than any map.
     pub(crate) fn is_taking_over(&self) -> bool {
-        self.is_refused() || self.has_open_promotion() || !self.log.is_member() && self.has_inherited_map()
+        self.is_refused() || self.has_open_takeover()
+    }
+
+    /// As [`is_taking_over`](Self::is_taking_over), for a promotion or a recovery. A copy has its fence instead.
+    pub(crate) fn has_open_takeover(&self) -> bool {
+        self.cluster.has_open_takeover.load(Ordering::Relaxed)
+    }
+
+    /// Begins or drops a takeover, if this node is in a cluster.
+    pub(crate) fn set_open_takeover(&self, is_open: bool) {
+        self.cluster.has_open_takeover.store(is_open && self.placement().is_some(), Ordering::Relaxed);
     }
 
     /// Whether the map is from an earlier term. On a single node, that is the only mark that a recovery leaves.
     pub(crate) fn has_inherited_map(&self) -> bool {
-        self.placement_lsn().term() < self.term()
+        self.placement_lsn().term() < self.storage.engine.stats().appended.term()
     }
 
-    /// Continues the takeover of a single node in the replica set that it founds, where each election begins a term.
-    pub(crate) fn found_set_for_takeover(&self) {
-        self.cluster.founds_takeover.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether this node was promoted or founds a set for a takeover, and the cluster has not accepted it yet.
-    pub(crate) fn has_open_promotion(&self) -> bool {
-        let was_promoted =
-            !self.log.is_member() && matches!(*self.log.replication.orders().borrow(), Order::Lead(Some(_)));
-        was_promoted && self.cluster.accepted_term.load(Ordering::Relaxed) != self.term()
-            || self.cluster.founds_takeover.load(Ordering::Relaxed)
-    }
-
-    /// Records that the cluster has accepted this promoted node. After a restart, the map informs its old primary.
+    /// Records that the cluster has accepted this node. After a restart, the map informs its old primary.
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn end_promotion(&self) -> Result<()> {
-        let term = self.term();
-        self.old_primary_knows()?;
-        self.cluster.accepted_term.store(term, Ordering::Relaxed);
-        self.cluster.founds_takeover.store(false, Ordering::Relaxed);
-        Ok(())
+    pub(crate) fn end_takeover(&self) -> Result<()> {
+        self.old_primary_knows().map(|()| self.set_open_takeover(false))
     }
 
-    fn term(&self) -> u64 {
-        self.storage.engine.stats().appended.term()
+    /// The takeovers that this node knows of.
+    pub(crate) fn takeovers(&self) -> Takeovers {
+        self.config.cached_document().takeovers.clone()
     }
 
     /// The short id of this node's run.
@@ -74,14 +64,14 @@ impl Topology {
         self.storage.engine.runs().last().map_or(0, |(id, _)| shorten(*id))
     }
 
-    /// Records on the first set that a node with this [`short_run`](Self::short_run) has taken over `set`, unless the format is too old.
+    /// Records on the first set that a node with this [`short_run`](Self::short_run) has taken over `set`. Older formats keep only
+    /// the new epoch, which ends an [inherited map](Self::has_inherited_map).
     ///
     /// # Errors
     /// The errors of a write.
     pub(crate) fn record_takeover(&self, set: u16, run: u64) -> Result<AckBarrier> {
-        let has_format = self.config.format_version() >= FORMAT_OPERATIONS;
         let ((), barrier) = self.config.change_document(|document| {
-            if let Some(placement) = document.placement.as_mut().filter(|_| has_format) {
+            if let Some(placement) = document.placement.as_mut() {
                 placement.map.epoch += 1;
                 document.takeovers.retain(|set, _| placement.map.sets.contains_key(set));
                 document.takeovers.insert(set, (placement.map.epoch, run));

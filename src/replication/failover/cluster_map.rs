@@ -68,7 +68,10 @@ pub(crate) async fn successor_in_maps(
         };
         let Some(its) = placement.filter(|its| its.map.cluster == own.map.cluster) else { continue };
         let (listed, reported) = (listed_in_place(&own, &its), own_address(node, &caller_host));
-        if let Some(successor) = listed.first()
+        // A first set that has lost its latest maps reuses their epochs.
+        let has_missed_takeover =
+            own.own != FIRST && takeovers.get(&own.own) < node.topology().takeovers().get(&own.own);
+        if let Some(successor) = listed.first().filter(|_| !has_missed_takeover)
             && !listed.iter().any(|at| Some(at) == reported.as_ref() || is_own(at))
             && !join_all(listed.iter().map(|at| has_own_history(node, at, key))).await.contains(&true)
         {
@@ -98,8 +101,9 @@ fn listed_in_place(own: &Placement, other: &Placement) -> Vec<Address> {
     let [known, listed] =
         [own, other].map(|of| Vec::from_iter(of.map.nodes(own.own).iter().map(|node| node.http.clone())));
     let has_changed = listed.len() != known.len() || listed.iter().any(|at| !known.contains(at));
-    // The epochs are equal if the successor has missed the last change of this node's map.
-    if has_changed && other.map.epoch >= own.map.epoch { listed } else { Vec::new() }
+    // The epochs are equal if the successor of the first set has missed the last change of its map.
+    let is_later = other.map.epoch > own.map.epoch || other.map.epoch == own.map.epoch && own.own == FIRST;
+    if has_changed && is_later { listed } else { Vec::new() }
 }
 
 /// The address that this primary reports, as seen by a node that it reaches from `host`.

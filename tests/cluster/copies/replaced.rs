@@ -149,11 +149,53 @@ fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_no
         // The first set plans after five seconds, and then asks again.
         thread::sleep(Duration::from_secs(8));
         assert_eq!(successor.info("role"), "master");
-        if !is_recovered {
-            live[second].set_flags(&["--join", &url(&successor)]).restart();
-            eventually(|| lists(&live[second], 0, &successor));
-        }
+        live[second].set_flags(&["--join", &url(&successor)]).restart();
+        eventually(|| lists(&live[second], 0, &successor) && put(&live[second], &key, "later") < 300);
     }
+}
+
+#[test]
+fn a_successor_does_not_follow_its_predecessor_in_the_map_of_a_rolled_back_first_set() {
+    for lead in [0, 1] {
+        let mut live = Live::start();
+        live.sets[0].kill();
+        let mut before = configure(&live.sets[0].data_dir, |_| ());
+        live.sets[0].serve();
+        let mut successor = replace_and_kill(&mut live, 1);
+        let [first, _] = &mut live.sets;
+        before["placement"]["map"]["epoch"] = json!(map(first)["epoch"].as_u64().unwrap() + lead);
+        first.kill();
+        configure(&first.data_dir, |config| *config = before);
+        first.serve();
+        successor.serve();
+        eventually(|| has(first, &live.keys[1], "later"));
+    }
+}
+
+#[test]
+fn a_successor_at_the_old_address_can_be_replaced_in_an_older_format() {
+    budget::reserve(3);
+    let site = Site::new();
+    let mut sets = Cluster::plan(&site, &[1, 1], &["--format-version=3"]).start();
+    let key = sets.key_of_set(2);
+    let mut replica = site.start("replica", &["--replica-of", &url(&sets[1])]);
+    eventually(|| has(&replica, &key, ""));
+    sets[1].kill();
+    replica.kill();
+    sets[0].kill();
+    replica.serve();
+    site.run(&format!("promote --force {}", url(&replica))).is(0, &[]);
+    replica.kill();
+    replica.at = sets[1].at;
+    sets[0].serve();
+    replica.set_flags(&[]).serve();
+    let mut last = site.start("last", &["--replica-of", &url(&replica)]);
+    eventually(|| put(&sets[0], &key, "first") < 300 && has(&last, &key, "first"));
+    replica.kill();
+    promote(&last);
+    eventually(|| lists(&sets[0], 1, &last));
+    last.kill();
+    starts_behind(&mut replica, &last, &key);
 }
 
 #[test]

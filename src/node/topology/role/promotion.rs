@@ -106,6 +106,7 @@ impl Topology {
         let position = self.storage.engine.position().await.map_err(Error::from_engine)?;
         prepare.await?;
         self.decide(Decision { left: left.clone(), ..Decision::default() })?;
+        self.set_open_takeover(true);
         // If the power fails from here on, the next start begins the term.
         let engine = self.storage.engine.clone();
         let promoted = run_blocking(move || engine.promote().map_err(Error::from_engine)).await;
