@@ -7,6 +7,8 @@
 //! |---|---|
 //! | leads | it fences the whole set, until the cluster confirms the map (`driver`) |
 //! | has caught up with a primary | its log has a current map, or that fence: a primary has no status before it wrote it |
+//!
+//! A member whose set may have been replaced waits in the same way. If it leads, it asks the other sets again, and needs no fence.
 
 use futures_util::future::join_all;
 
@@ -26,7 +28,11 @@ impl Cluster {
     /// The errors of a write.
     pub(super) async fn settle_copy(&self, target: &mut Option<Target>) -> Result<()> {
         let node = self.node.clone();
-        if self.leads() {
+        if self.leads() && node.topology().may_be_replaced() {
+            // A primary has the latest map of its set, so this answer is final.
+            self.step_down_if_replaced(None).await?;
+        } else if self.leads() {
+            self.step_down_if_known_replaced().await?;
             node.wait_for(node.topology().set_fenced(true)?).await?;
         } else if !self.has_caught_up(target).await {
             return Ok(());

@@ -78,6 +78,7 @@ pub fn start(
     node.live().forward_rules_by(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
+    runtime.spawn(cluster.clone().doubt_if_replaced(join.clone()).boxed());
     runtime.spawn(watch_spares(cluster.clone()).boxed());
     let run = move || node.run_thread(|| runtime.block_on(drive(driven, join).boxed_local()));
     std::thread::Builder::new().name("cluster".to_owned()).spawn(run)?;
@@ -374,11 +375,7 @@ impl Cluster {
 
     async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
         if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
-            // A fenced set takes over when its rival is down, which a replaced one must not.
-            match self.step_down_if_replaced(None).await {
-                Err(error) if error.code() != Code::Behind => return Err(error),
-                _ => {}
-            }
+            self.step_down_if_known_replaced().await?;
             self.node.topology().note_conflict(refusal.detail());
             self.node.wait_for(self.node.topology().set_fenced(true)?).await?;
         }

@@ -3,7 +3,7 @@
 //! A copy has the number and the data set of its original, so its report looks like a change of address. Before a node is dropped
 //! from the map it is asked for its status, which every release answers. If it still serves the set, the change is refused.
 
-use std::fmt::Display;
+use std::{fmt::Display, sync::Arc};
 
 use emberkeep_client::Address;
 use futures_util::future::{join, join_all};
@@ -17,7 +17,7 @@ use crate::{
         error::{Code, Error, Result},
         role::{is_same, origin::REPLACED},
         run_blocking,
-        takeover::Replaced,
+        takeover::{Doubt, Replaced},
     },
     placement::{Advertised, FIRST, Map, Set},
     replication::{peer::NoReply, status::Status},
@@ -32,6 +32,26 @@ impl Cluster {
         match self.transport.successor(&self.node, join).await? {
             Some(replaced) => Err(self.step_down(replaced).await),
             None => Ok(()),
+        }
+    }
+
+    /// As [`step_down_if_replaced`](Self::step_down_if_replaced), also while the first set is silent. Call this before the set is
+    /// fenced: a fenced set takes over when its rival is down.
+    pub(super) async fn step_down_if_known_replaced(&self) -> Result<()> {
+        match self.step_down_if_replaced(None).await {
+            Err(silence) if silence.code() == Code::Behind => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Asks at the startup of a member, so that a replaced set serves nothing after its election. Only its primary can tell whether
+    /// the member is merely behind.
+    pub(super) async fn doubt_if_replaced(self: Arc<Self>, join: Option<Address>) {
+        if self.members.is_some()
+            && let Ok(Some(_)) = self.transport.successor(&self.node, join.as_ref()).await
+        {
+            self.node.topology().doubt_map(Doubt::Replaced);
+            self.news.notify_one();
         }
     }
 

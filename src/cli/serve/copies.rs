@@ -29,6 +29,7 @@ use crate::{
             origin::{Origin, REPLACED, SUPERSEDED},
             restored,
         },
+        takeover::Doubt,
     },
     replica_set::{self, driver::Start, healing::Healing},
     replication::peer::Peer,
@@ -65,6 +66,8 @@ impl Startup<'_> {
         let decision = Decision::load(&*self.vfs, dir)?;
         let found = Origin::find(&self.vfs, dir, self.socket().as_deref())?;
         let is_copy = found != Origin::Original;
+        // Without the socket, a copy is attached only if an operator has done that.
+        let stored = if is_copy { Origin::find(&self.vfs, dir, None)? } else { Origin::Original };
         let origin = self.origin(found, &decision)?;
         let follows =
             decision.is_follower() || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
@@ -73,7 +76,7 @@ impl Startup<'_> {
             && !peers.members.is_empty()
             && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
         if origin == Origin::Original && !founds_set {
-            return self.unless_duplicate(open(None)?, &decision, is_copy);
+            return self.unless_duplicate(open(None)?, &decision, &stored);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
         let is_read_only = follows || founds_set || origin == Origin::Detached(REPLACED.to_owned());
@@ -96,7 +99,7 @@ impl Startup<'_> {
             );
         }
         if !has_peers && !founds_set {
-            return self.unless_duplicate((node, None), &decision, is_copy);
+            return self.unless_duplicate((node, None), &decision, &stored);
         }
         if let Some(why) = self.find_original(&node, is_copy)? {
             return self.detach(node, &why);
@@ -110,7 +113,7 @@ impl Startup<'_> {
         if founds_successor {
             opened.0.topology().set_open_takeover(true);
         }
-        self.unless_duplicate(opened, &decision, is_copy)
+        self.unless_duplicate(opened, &decision, &stored)
     }
 
     /// Makes the directory of a restored cluster a set of the new cluster. That names no live node, so it needs no `attach`.
@@ -155,11 +158,11 @@ impl Startup<'_> {
     }
 
     /// Puts the directory into service, unless other nodes serve its part of the cluster.
-    fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision, is_copy: bool) -> Result<Opened> {
+    fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision, stored: &Origin) -> Result<Opened> {
+        let is_copy = *stored != Origin::Original;
         // A promoted replica has to reach its old primary, so that it steps down.
-        let is_taking_over = decision.left.is_some() && !decision.left_knows;
         if node.role() == Role::Primary
-            && !is_taking_over
+            && decision.uninformed_primary().is_none()
             && let Some(why) = self.find_original(&node, is_copy)?
         {
             return self.detach(node, &why);
@@ -167,7 +170,10 @@ impl Startup<'_> {
         let mut origin = Origin::Original;
         if is_copy && node.placement().is_some() {
             tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
-            node.topology().distrust_map();
+            match stored {
+                Origin::Copied => node.topology().doubt_map(Doubt::Moved),
+                _ => node.topology().distrust_map(),
+            }
             origin = Origin::Attached;
         }
         // A full disk must not prevent a restart.

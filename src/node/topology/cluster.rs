@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Topology,
     role::origin::{REPLACED, SUPERSEDED},
-    takeover::Takeovers,
+    takeover::{Doubt, Takeovers},
     throttle::Throttle,
 };
 use crate::{
@@ -87,6 +87,7 @@ pub struct ClusterState {
     conflict: RwLock<Option<(Duration, String)>>,
     /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
     reports: RwLock<Option<(Duration, Duration)>>,
+    pub(super) doubt: OnceLock<Doubt>,
     /// See `Topology::has_open_takeover`.
     pub(super) has_open_takeover: AtomicBool,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
@@ -468,6 +469,9 @@ impl Topology {
                 Status::Fail,
                 "not in a cluster yet, so it serves no key: the log says why".to_owned(),
             )
+        } else if self.may_be_replaced() {
+            let what = "unless this member catches up with its set, stop it";
+            ("cluster", Status::Fail, format!("it serves no key, because {REPLACED}: {what}"))
         } else if self.is_fenced() {
             ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {

@@ -24,11 +24,31 @@ pub(crate) enum Replaced {
     InPlace,
 }
 
+/// Why a node distrusts its map, although it does not take over.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// Its directory is a copy at the address of the original.
+    Moved,
+    /// The other sets know a successor of this member's set, or else this member is only behind.
+    Replaced,
+}
+
 impl Topology {
     /// Whether an operator wants this set to replace the nodes in the map, and the cluster has not accepted it yet. That decision
     /// may be later than any map.
     pub(crate) fn is_taking_over(&self) -> bool {
-        self.is_refused() || self.has_open_takeover()
+        self.is_refused() && self.cluster.doubt.get().is_none() || self.has_open_takeover()
+    }
+
+    /// As [`distrust_map`](Self::distrust_map), for a node that no operator has attached, and that therefore replaces no other.
+    pub(crate) fn doubt_map(&self, doubt: Doubt) {
+        self.cluster.doubt.get_or_init(|| doubt);
+        self.distrust_map();
+    }
+
+    /// Whether this member distrusts its map because of [`Doubt::Replaced`].
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        self.distrusts_map() && self.cluster.doubt.get() == Some(&Doubt::Replaced)
     }
 
     /// As [`is_taking_over`](Self::is_taking_over), for a promotion or a recovery. A copy has its fence instead.

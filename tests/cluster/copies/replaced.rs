@@ -293,8 +293,8 @@ fn the_members_of_a_replaced_set_detach_until_they_are_attached() {
         successor.kill();
 
         members.iter().for_each(|member| live[*member].spawn());
-        let is_detached = |member: &&usize| live[**member].health().contains(REPLACED);
-        eventually(|| members.iter().filter(is_detached).count() == members.len() - 1);
+        eventually(|| members.iter().all(|member| live[*member].health().contains(REPLACED)));
+        eventually(|| members.iter().any(|member| live[*member].health().contains("detached copy")));
         assert!(lists(&live[other], set, &successor));
         successor.serve();
         eventually(|| has(&live[other], &key, "later"));
@@ -331,6 +331,49 @@ fn lost_members_detach_when_they_return_to_the_addresses_of_their_recovered_set(
 
     swap_directories(&mut live[2..], "");
     live[2..].iter_mut().for_each(Node::spawn);
-    eventually(|| live[2..].iter().any(|node| node.health().contains(REPLACED)));
-    assert!(put(&live[0], &key, "lost") >= 400);
+    eventually(|| {
+        assert!(put(&live[0], &key, "lost") >= 400);
+        live[2..].iter().any(|node| node.health().contains("detached copy"))
+    });
+    assert!(live[2..].iter().all(|node| node.health().contains(REPLACED)));
+}
+
+#[test]
+fn a_replaced_set_does_not_take_over_because_its_directories_were_moved() {
+    for size in [1, 3] {
+        let mut live = Cluster::of(&[1, size], &[]);
+        let key = live.key_of_set(2);
+        let mut copy = live.site.node(restore(&live[1], ""), &[]);
+        live[1..].iter_mut().for_each(Node::kill);
+        attach(&mut copy);
+        eventually(|| put(&live[0], &key, "later") < 300);
+        copy.kill();
+        for node in &mut live[1..] {
+            node.data_dir = clone(&node.data_dir, "moved");
+            node.spawn();
+        }
+        eventually(|| {
+            live[1].health().contains(REPLACED) || live[1].output().contains("has replaced this server")
+        });
+        // A takeover would wait for five seconds of silence.
+        thread::sleep(Duration::from_secs(6));
+        assert!(lists(&live[0], 1, &copy));
+        copy.serve();
+        eventually(|| has(&live[0], &key, "later"));
+    }
+}
+
+#[test]
+fn a_member_that_has_missed_the_takeover_of_its_own_set_catches_up() {
+    let mut live = Cluster::of(&[1, 3], &[]);
+    let key = live.key_of_set(2);
+    live[1..].iter_mut().for_each(Node::kill);
+    let epoch = map(&live[0])["epoch"].as_u64();
+    for node in &mut live[1..3] {
+        node.run_offline("cluster attach").is(0, &[]);
+        node.spawn();
+    }
+    eventually(|| put(&live[0], &key, "later") < 300 && map(&live[0])["epoch"].as_u64() > epoch);
+    live[3].serve();
+    eventually(|| has(&live[3], &key, "later") && live[3].is_ready());
 }
