@@ -3,18 +3,15 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    io,
     pin::Pin,
     sync::Arc,
     time::Duration,
 };
 
-use bytes::Bytes;
 use emberkeep_client::{Address, slot_of};
 use emberkeep_storage::Role;
 use futures_util::future::join_all;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     runtime::Handle,
     sync::{Notify, Semaphore},
     time::Instant,
@@ -22,11 +19,7 @@ use tokio::{
 
 use super::{
     hints::{Hint, Hints},
-    message::{
-        ASK, GOSSIP, NEXT_PIECE, Named, NextPiece, OF_NODE, RECOVER, Reply, Request, STATE, UNSUPPORTED,
-        decode, encode,
-    },
-    node_report::NodeReport,
+    message::{Named, Reply, Request},
     outgoing::Export,
     setbacks::Setbacks,
     sets::{Transport, ask, check_reachable},
@@ -42,10 +35,7 @@ use crate::{
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
     placement::{FIRST, Map, Placement},
-    replica_set::{
-        members::{Answering, Members, Respond, answer_all},
-        message,
-    },
+    replica_set::{members::Members, message},
     sync::Mutex,
 };
 
@@ -71,7 +61,7 @@ pub struct Cluster {
     pub(super) heard: Mutex<BTreeMap<u16, Instant>>,
     /// On a fenced first set: the sets that an operator has given up, and that it does not wait for.
     lost: Mutex<BTreeSet<u16>>,
-    memory: Arc<Semaphore>,
+    pub(super) memory: Arc<Semaphore>,
     /// Counts the attempts to take slots over. Work for an earlier one may still run in another thread.
     pub(super) attempts: Arc<Mutex<u64>>,
     pub(super) hints: Hints,
@@ -125,19 +115,6 @@ impl Cluster {
             #[cfg(test)]
             numbers_nothing: false,
         }
-    }
-
-    /// Serves a connection of another node, which is at `host`. `open` is called in the runtime that then drives it.
-    pub fn serve<C: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-        self: &Arc<Self>,
-        host: String,
-        open: impl FnOnce() -> io::Result<C> + Send + 'static,
-    ) {
-        let visitor = Visitor::new(self.clone(), host);
-        self.runtime.spawn(async move {
-            let Err(why) = async { answer_all(open()?, &visitor, &visitor.cluster.memory).await }.await;
-            tracing::debug!("the connection of another replica set has ended: {why}");
-        });
     }
 
     /// The latest hints of all nodes.
@@ -199,7 +176,7 @@ impl Cluster {
                 if let Some(common) = self.node.topology().common().await? {
                     self.ask_first(placement, &Request::Learn(common)).await?;
                 }
-                match self.node.topology().is_taking_over() {
+                match self.node.topology().is_fenced() || self.node.topology().has_open_takeover() {
                     true => {
                         Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
                     }
@@ -212,7 +189,7 @@ impl Cluster {
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
     pub(super) async fn adopt_map(&self, common: ClusterMetadata) -> Result<()> {
-        // With that map, this set could no longer tell.
+        // With that map, a replaced set could no longer find out.
         if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
             return Err(self.step_down(Replaced::InPlace).await);
         }
@@ -541,64 +518,4 @@ impl Cluster {
 
 pub(super) fn no_cluster() -> Error {
     Error::new(Code::NoMember, "this node is in no cluster")
-}
-
-/// Another node, whose requests are answered.
-pub(super) struct Visitor {
-    cluster: Arc<Cluster>,
-    /// The host that it calls from.
-    host: String,
-    /// Why its last report was refused as that of a copy.
-    refusal: Mutex<Option<String>>,
-}
-
-impl Visitor {
-    pub fn new(cluster: Arc<Cluster>, host: String) -> Visitor {
-        Visitor { cluster, host, refusal: Mutex::default() }
-    }
-
-    /// Only a report names its sender. So a refused report bars the connection: a copy must not complete or cancel the moves of
-    /// its original.
-    async fn reply(&self, request: Request) -> Result<Reply> {
-        let refusal = || self.refusal.lock();
-        let is_report = matches!(request, Request::Report { .. });
-        let barred = refusal().clone().filter(|_| !is_report);
-        if let Some(why) = barred {
-            return Err(Error::new(Code::Fork, why));
-        }
-        let reply = self.cluster.reply(request, &self.host).await;
-        match &reply {
-            Ok(_) => *refusal() = None,
-            Err(error) if is_report && matches!(error.code(), Code::Fork | Code::Behind) => {
-                *refusal() = Some(error.detail().to_owned());
-            }
-            Err(_) => {}
-        }
-        reply
-    }
-}
-
-impl Respond for Visitor {
-    fn answer(&self, kind: u8, request: Bytes) -> Answering<'_> {
-        Box::pin(async move {
-            let answer = match kind {
-                ASK => {
-                    let reply = self.reply(decode(&request)?).await;
-                    reply.map(|reply| encode(&reply))
-                }
-                NEXT_PIECE => self.cluster.next_piece(NextPiece::decode(request)?).await,
-                GOSSIP => return self.cluster.hints.receive(request).map(|()| vec![]),
-                RECOVER => {
-                    self.cluster.take_recovery_step(decode(&request)?).await.map(|survivor| encode(&survivor))
-                }
-                STATE if request == OF_NODE => {
-                    Ok(encode(&NodeReport::of(&self.cluster.node, Address::to_name)))
-                }
-                STATE => Ok(encode(&self.cluster.node.monitor().set_state())),
-                // A newer release may have more requests.
-                _ => return Err(format!("{UNSUPPORTED}, kind={kind}")),
-            };
-            answer.map_err(|error| error.detail().to_owned())
-        })
-    }
 }

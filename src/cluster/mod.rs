@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `message` | requests between sets |
 //! | `sets` | sends requests to the primary of another set |
-//! | `handlers` | answers these requests |
+//! | `visitor`, `handlers` | decodes and answers these requests |
 //! | `rivals` | refuses to replace a set that still answers, and stops one that was replaced |
 //! | `copies` | decides when a node that began from a copy may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
@@ -49,6 +49,7 @@ mod survey;
 mod tests;
 mod upgrade;
 mod users;
+mod visitor;
 mod zone_switch;
 
 pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

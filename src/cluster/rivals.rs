@@ -72,13 +72,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a takeover that the cluster has accepted. After a failure, the next round repeats this.
+    /// Ends a takeover that the cluster has accepted.
     pub(super) async fn end_takeover(&self) {
         let node = self.node.clone();
         if node.topology().has_open_takeover()
             && let Err(error) = run_blocking(move || node.topology().end_takeover()).await
         {
-            tracing::debug!("the end of the takeover is not stored yet: {error}");
+            tracing::warn!("this node will announce its takeover again after a restart: {error}");
         }
     }
 

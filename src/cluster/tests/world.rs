@@ -22,10 +22,11 @@ use tokio::{
 use crate::{
     cluster::{
         driver::drive,
-        handlers::{Cluster, Visitor},
+        handlers::Cluster,
         hints::Hints,
         message::{ASK, NEXT_PIECE, Reply, Request, decode, encode},
         sets::{Answered, Probed, Transport},
+        visitor::Visitor,
     },
     node::{Node, Opening, replication::Names},
     replica_set::members::Respond,

@@ -56,10 +56,6 @@ const REPLACED_CHECKS: u32 = 6;
 const REPLACED_POLL: Duration = Duration::from_millis(250);
 /// How long `/health` warns of a refused copy. A copy reports every second.
 const CONFLICT_FOR: Duration = Duration::from_secs(10);
-/// A longer pause between two reports interrupts the service of a set. Meanwhile a promoted replica may have replaced it.
-const REPORT_GAP_MAX: Duration = Duration::from_secs(5);
-/// A promoted replica has this long to inform a set that has returned.
-const IN_SERVICE_AFTER: Duration = Duration::from_secs(5);
 /// How long `/health` warns of a set that is too small. Such a set tries again within this time.
 const SHORTAGE_FOR: Duration = Duration::from_secs(30);
 /// Why a detached copy refuses a key.
@@ -86,7 +82,8 @@ pub struct ClusterState {
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
     /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
-    reports: RwLock<Option<(Duration, Duration)>>,
+    pub(super) reports: RwLock<Option<(Duration, Duration)>>,
+    /// See `Topology::doubt_map`.
     pub(super) doubt: OnceLock<Doubt>,
     /// See `Topology::has_open_takeover`.
     pub(super) has_open_takeover: AtomicBool,
@@ -275,27 +272,6 @@ impl Topology {
     /// As [`refuse_if_fenced`].
     pub fn refuse_fenced(&self) -> Result<()> {
         refuse_if_fenced(self.is_fenced())
-    }
-
-    /// Records that the first set has accepted a report: one of this set, or, if this is the first set, one of another.
-    pub(crate) fn note_report(&self) {
-        let (now, mut reports) = (self.storage.monotonic(), self.cluster.reports.write());
-        let unbroken = reports.filter(|(_, latest)| now.saturating_sub(*latest) < REPORT_GAP_MAX);
-        *reports = Some((unbroken.map_or(now, |(first, _)| first), now));
-    }
-
-    /// Whether the other sets send their writes to this node. It then steps down for no promoted replica, which would lack them.
-    pub(crate) fn is_in_service(&self) -> bool {
-        let Some((first, latest)) = *self.cluster.reports.read() else { return false };
-        latest.saturating_sub(first) >= IN_SERVICE_AFTER && self.has_recent_report() && !self.is_refused()
-    }
-
-    /// Whether the series of accepted reports is still unbroken.
-    pub(crate) fn has_recent_report(&self) -> bool {
-        self.cluster
-            .reports
-            .read()
-            .is_some_and(|(_, latest)| self.storage.uptime_since(latest) < REPORT_GAP_MAX)
     }
 
     /// As [`is_fenced`](Self::is_fenced), but by the current configuration.

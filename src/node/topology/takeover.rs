@@ -3,7 +3,7 @@
 //! The successor may have the addresses of the old nodes. So from format version 4 the first set records each set's last takeover.
 //! The replaced nodes have an older map than that, and lack the successor's run.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use emberkeep_client::Address;
 use emberkeep_storage::AckBarrier;
@@ -14,6 +14,11 @@ use super::{
 };
 pub(crate) use crate::node::configuration::document::Takeovers;
 use crate::node::error::{Error, Result};
+
+/// A longer pause between two reports interrupts the service of a set. Meanwhile a promoted replica may have replaced it.
+const REPORT_GAP_MAX: Duration = Duration::from_secs(5);
+/// A promoted replica has this long to inform a set that has returned.
+const IN_SERVICE_AFTER: Duration = Duration::from_secs(5);
 
 /// What has replaced the set of this node.
 #[derive(Debug)]
@@ -34,6 +39,27 @@ pub(crate) enum Doubt {
 }
 
 impl Topology {
+    /// Records that the first set has accepted a report: one of this set, or, if this is the first set, one of another.
+    pub(crate) fn note_report(&self) {
+        let (now, mut reports) = (self.storage.monotonic(), self.cluster.reports.write());
+        let unbroken = reports.filter(|(_, latest)| now.saturating_sub(*latest) < REPORT_GAP_MAX);
+        *reports = Some((unbroken.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Whether the other sets send their writes to this node. It then steps down for no promoted replica, which would lack them.
+    pub(crate) fn is_in_service(&self) -> bool {
+        let Some((first, latest)) = *self.cluster.reports.read() else { return false };
+        latest.saturating_sub(first) >= IN_SERVICE_AFTER && self.has_recent_report() && !self.is_refused()
+    }
+
+    /// Whether the series of accepted reports is still unbroken.
+    pub(crate) fn has_recent_report(&self) -> bool {
+        self.cluster
+            .reports
+            .read()
+            .is_some_and(|(_, latest)| self.storage.uptime_since(latest) < REPORT_GAP_MAX)
+    }
+
     /// Whether an operator wants this set to replace the nodes in the map, and the cluster has not accepted it yet. That decision
     /// may be later than any map.
     pub(crate) fn is_taking_over(&self) -> bool {
@@ -71,7 +97,8 @@ impl Topology {
     /// # Errors
     /// `Io`.
     pub(crate) fn end_takeover(&self) -> Result<()> {
-        self.old_primary_knows().map(|()| self.set_open_takeover(false))
+        self.set_open_takeover(false);
+        self.old_primary_knows()
     }
 
     /// The takeovers that this node knows of.
