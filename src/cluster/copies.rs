@@ -10,6 +10,7 @@
 //!
 //! A member whose set may have been replaced waits in the same way. If it leads, it asks the other sets again, and needs no fence.
 
+use emberkeep_client::Address;
 use futures_util::future::join_all;
 
 use super::handlers::Cluster;
@@ -26,13 +27,17 @@ impl Cluster {
     ///
     /// # Errors
     /// The errors of a write.
-    pub(super) async fn settle_copy(&self, target: &mut Option<Target>) -> Result<()> {
+    pub(super) async fn settle_copy(
+        &self,
+        target: &mut Option<Target>,
+        join: Option<&Address>,
+    ) -> Result<()> {
         let node = self.node.clone();
         if self.leads() && node.topology().may_be_replaced() {
             // A primary has the latest map of its set, so this answer is final.
-            self.step_down_if_replaced(None).await?;
+            self.step_down_if_replaced(join).await?;
         } else if self.leads() {
-            self.step_down_if_known_replaced().await?;
+            self.step_down_if_known_replaced(join).await?;
             node.wait_for(node.topology().set_fenced(true)?).await?;
         } else if !self.has_caught_up(target).await {
             return Ok(());

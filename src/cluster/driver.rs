@@ -39,7 +39,7 @@ use crate::{
         error::{Code, Error, Result},
         operations::{Kind, Progress},
         replication::Advertised,
-        upgrade::FORMAT_MAX,
+        upgrade::{FORMAT_MAX, FORMAT_OPERATIONS},
     },
     placement::{FIRST, Map, Placement, Slots},
     replica_set::members::Members,
@@ -139,7 +139,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             cluster.node.sample_reads();
         }
         if cluster.node.topology().distrusts_map()
-            && let Err(error) = cluster.settle_copy(&mut copy_target).await
+            && let Err(error) = cluster.settle_copy(&mut copy_target, join.as_ref()).await
         {
             tracing::debug!("this copy still distrusts its map: {error}");
         }
@@ -256,9 +256,11 @@ impl Cluster {
     /// Reports to the first set, by way of `--join` if it is silent at its known addresses. If it answers at another one, it is
     /// told that: a set of one node does not know its own.
     async fn report_to_first(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
-        // The report would put this set back in the map if its successor is down.
-        if !self.node.topology().has_recent_report() {
-            self.step_down_if_replaced(join).await?;
+        match self.node.config().format_version() {
+            _ if self.node.topology().has_recent_report() => {}
+            FORMAT_OPERATIONS.. => self.step_down_if_known_replaced(join).await?,
+            // Without a record of the takeover, the report would put this set back in the map if its successor is down.
+            _ => self.step_down_if_replaced(join).await?,
         }
         let (report, known) = (self.report(placement)?, placement.map.nodes(FIRST));
         let is_new = |at: &Address, map: &Map| map.nodes(FIRST).iter().all(|node| node.http != *at);
@@ -375,7 +377,8 @@ impl Cluster {
 
     async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
         if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
-            self.step_down_if_known_replaced().await?;
+            // A fenced set takes over when its rival is down, which a replaced one must not.
+            self.step_down_if_known_replaced(None).await?;
             self.node.topology().note_conflict(refusal.detail());
             self.node.wait_for(self.node.topology().set_fenced(true)?).await?;
         }

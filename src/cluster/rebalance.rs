@@ -73,14 +73,7 @@ impl Cluster {
                     map.end(*id);
                 }
             }
-            // Until a set has reported, it may have a later map. The old nodes in that one would look like successors of the new.
-            let is_unheard = !inputs.silent.is_empty() && inputs.silent.len() == known.sets.len() - 1;
-            let replaces_all = |nodes: &[Advertised]| {
-                let old = known.nodes(FIRST);
-                !old.is_empty() && old.iter().all(|old| nodes.iter().all(|new| new.http != old.http))
-            };
-            if let Some(nodes) = inputs.own_nodes.clone().filter(|nodes| !(is_unheard && replaces_all(nodes)))
-            {
+            if let Some(nodes) = inputs.own_nodes.clone() {
                 map.report(FIRST, nodes);
             }
             if inputs.is_importing {

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
-        role::{is_same, origin::REPLACED},
+        role::origin::REPLACED,
         run_blocking,
         takeover::{Doubt, Replaced},
     },
@@ -35,10 +35,9 @@ impl Cluster {
         }
     }
 
-    /// As [`step_down_if_replaced`](Self::step_down_if_replaced), also while the first set is silent. Call this before the set is
-    /// fenced: a fenced set takes over when its rival is down.
-    pub(super) async fn step_down_if_known_replaced(&self) -> Result<()> {
-        match self.step_down_if_replaced(None).await {
+    /// As [`step_down_if_replaced`](Self::step_down_if_replaced), but a silent first set is no error.
+    pub(super) async fn step_down_if_known_replaced(&self, join: Option<&Address>) -> Result<()> {
+        match self.step_down_if_replaced(join).await {
             Err(silence) if silence.code() == Code::Behind => Ok(()),
             outcome => outcome,
         }
@@ -100,24 +99,16 @@ impl Cluster {
         })
     }
 
-    /// Whether this node was promoted in place of the one that `map` lists for the first set, and that one no longer serves.
-    async fn has_replaced_first_node(&self, map: &Map) -> Result<bool> {
-        let ([listed], None) = (map.nodes(FIRST), &self.members) else { return Ok(false) };
-        let (node, listed) = (self.node.clone(), listed.http.clone());
-        let was_left = move || {
-            Ok(node.topology().decision()?.uninformed_primary().is_some_and(|left| is_same(left, &listed)))
-        };
-        Ok(run_blocking(was_left).await? && self.check_own_nodes(map).await.is_ok())
-    }
-
     /// Prepares a map that another set has sent, if it is newer.
     ///
     /// # Errors
     /// `Fork` if it replaces a set which still answers: it comes from a copy.
     pub(super) async fn accept_map(&self, map: &mut Map) -> Result<()> {
         let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
-        if own.own == FIRST && self.has_replaced_first_node(map).await? {
-            // Otherwise this node would be refused as its own rival, or send the other sets to the one that it has replaced.
+        let takes_over_first =
+            own.own == FIRST && self.members.is_none() && self.node.topology().has_open_takeover();
+        if takes_over_first && self.check_own_nodes(map).await.is_ok() {
+            // Otherwise this node would be refused as its own rival, or send the other sets to those that it has replaced.
             map.report(FIRST, own.map.nodes(FIRST).to_vec());
         }
         let checks = own.map.sets.iter().filter_map(|(number, known)| {

@@ -89,7 +89,9 @@ impl Topology {
 
     /// Whether the map is from an earlier term. On a single node, that is the only mark that a recovery leaves.
     pub(crate) fn has_inherited_map(&self) -> bool {
-        self.placement_lsn().term() < self.storage.engine.stats().appended.term()
+        // A move to this set may begin a term too.
+        self.placement().is_some_and(|placement| placement.coming().is_none())
+            && self.placement_lsn().term() < self.storage.engine.stats().appended.term()
     }
 
     /// Records that the cluster has accepted this node. After a restart, the map informs its old primary.

@@ -149,6 +149,7 @@ fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_no
         // The first set plans after five seconds, and then asks again.
         thread::sleep(Duration::from_secs(8));
         assert_eq!(successor.info("role"), "master");
+        assert!(lists(&successor, 0, &successor));
         live[second].set_flags(&["--join", &url(&successor)]).restart();
         eventually(|| lists(&live[second], 0, &successor) && put(&live[second], &key, "later") < 300);
     }
@@ -196,6 +197,23 @@ fn a_successor_at_the_old_address_can_be_replaced_in_an_older_format() {
     eventually(|| lists(&sets[0], 1, &last));
     last.kill();
     starts_behind(&mut replica, &last, &key);
+}
+
+#[test]
+fn a_term_that_a_move_has_begun_is_no_takeover() {
+    let mut live = Live::start();
+    let successor = replace_and_kill(&mut live, 1);
+    let original = &mut live.sets[1];
+    configure(&original.data_dir, |config| {
+        let map = &mut config["placement"]["map"];
+        map["moves"] = json!({ "1": { "from": 1, "to": 2, "slots": map["sets"]["1"]["slots"] } });
+    });
+    let engine = Engine::open(Settings::new(&original.data_dir), Components::os().unwrap()).unwrap();
+    engine.demote().unwrap();
+    engine.promote().unwrap();
+    engine.close().unwrap();
+    drop(engine);
+    starts_behind(original, &successor, &live.keys[1]);
 }
 
 #[test]
