@@ -20,7 +20,7 @@ const REPORT_GAP_MAX: Duration = Duration::from_secs(5);
 /// A promoted replica has this long to inform a set that has returned.
 const IN_SERVICE_AFTER: Duration = Duration::from_secs(5);
 
-/// What has replaced the set of this node.
+/// The successor of this node's set, as the other sets know it.
 #[derive(Debug)]
 pub(crate) enum Replaced {
     /// The map lists this node instead.

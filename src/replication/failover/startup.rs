@@ -93,7 +93,7 @@ pub fn find_successor(
     key: Option<&PeerKey>,
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Address>> {
-    Search::default().run(&Primary { vfs, data_dir, key, is_own: &is_own })
+    Search::default().before_load(&Primary { vfs, data_dir, key, is_own: &is_own })
 }
 
 impl Search {

@@ -146,10 +146,10 @@ fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_no
         if !is_recovered {
             live.site.run(&format!("promote --force {}", url(&successor))).is(0, &[]);
         }
-        // The first set plans after five seconds, and then asks again.
-        thread::sleep(Duration::from_secs(8));
+        eventually(|| lists(&successor, 0, &successor));
+        // A node that rightly ignores the other maps shows no event. It would step down in its next round, within a second.
+        thread::sleep(Duration::from_secs(2));
         assert_eq!(successor.info("role"), "master");
-        assert!(lists(&successor, 0, &successor));
         live[second].set_flags(&["--join", &url(&successor)]).restart();
         eventually(|| lists(&live[second], 0, &successor) && put(&live[second], &key, "later") < 300);
     }
@@ -373,8 +373,11 @@ fn a_replaced_set_does_not_take_over_because_its_directories_were_moved() {
         eventually(|| {
             live[1].health().contains(REPLACED) || live[1].output().contains("has replaced this server")
         });
-        // A takeover would wait for five seconds of silence.
-        thread::sleep(Duration::from_secs(6));
+        // Then no node can report for the set any more.
+        eventually(|| match &live[1..] {
+            [single] => single.output().contains("takes no more writes"),
+            members => members.iter().filter(|node| node.health().contains("detached copy")).count() >= 2,
+        });
         assert!(lists(&live[0], 1, &copy));
         copy.serve();
         eventually(|| has(&live[0], &key, "later"));
