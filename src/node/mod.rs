@@ -128,6 +128,8 @@ pub use crate::compat::node::*;
 pub const DATABASES: u16 = 16;
 /// How long a write waits for room in the log before it is refused as overloaded.
 pub const READY_WAIT: Duration = Duration::from_secs(5);
+/// The state of a disk while writes wait for space on it.
+const NEARLY_FULL: &str = "nearly full, and a snapshot is freeing space";
 
 /// The engine, with the state that all protocols share.
 pub struct Node {

@@ -30,6 +30,8 @@ fn fill(node: &Node) -> usize {
     let is_refused = |number: &usize| {
         wait_for("health to agree with a refusal", || match set(&mut client, *number).as_str() {
             "+OK" => Ok(false),
+            // Only the end of that snapshot shows whether the disk is full.
+            retry if retry.contains("a snapshot is freeing space") => Err(retry.to_owned()),
             refusal => {
                 assert!(refusal.starts_with("-MISCONF no space"), "write {number}: {refusal}");
                 if takes_writes(node) { Err(refusal.to_owned()) } else { Ok(true) }

@@ -6,7 +6,10 @@
 use emberkeep_storage::{AckBarrier, Level, MaySync};
 
 use super::ReplicatedLog;
-use crate::node::error::{Code, Error, Result};
+use crate::node::{
+    NEARLY_FULL,
+    error::{Code, Error, Result},
+};
 
 impl ReplicatedLog {
     /// Waits until the barrier is reached.
@@ -93,7 +96,15 @@ impl ReplicatedLog {
                     return Err(Error::from_engine(problem));
                 }
                 Err(_) if self.is_replicating() => {}
-                Err(_) => return Err(Error::new(Code::Overloaded, "the log is still full, try again")),
+                Err(_) => {
+                    let why = self
+                        .storage
+                        .engine
+                        .awaits_disk_space()
+                        .then(|| format!(": the disk is {NEARLY_FULL}"));
+                    let what = format!("the log is still full, try again{}", why.unwrap_or_default());
+                    return Err(Error::new(Code::Overloaded, what));
+                }
             }
         }
         // The write may lack room in the cache, which the next sync frees: let it run.
@@ -104,9 +115,66 @@ impl ReplicatedLog {
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        io::{self, IoSlice},
+        path::Path,
+        sync::{Arc, RwLock},
+    };
+
+    use emberkeep_storage::{
+        Components, ErrorKind, Settings, Write,
+        random::Random,
+        sim::{
+            around::{Around, wrap},
+            disk::SimDisk,
+        },
+        vfs::File,
+    };
     use futures_util::FutureExt as _;
 
-    use crate::node::{Condition, Key, Node};
+    use super::*;
+    use crate::node::{Condition, Key, Node, Opening};
+
+    /// Snapshots wait while this lock is held.
+    #[derive(Debug)]
+    struct SlowSnapshots(Arc<RwLock<()>>);
+
+    impl Around for SlowSnapshots {
+        fn write_at(&self, path: &Path, file: &dyn File, at: u64, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+            if path.starts_with("/data/snap") {
+                drop(self.0.read());
+            }
+            file.write_at(at, bufs)
+        }
+    }
+
+    #[test]
+    fn a_refusal_and_health_name_the_snapshot_that_writes_wait_for() {
+        let (disk, gate) = (SimDisk::new(), Arc::<RwLock<()>>::default());
+        disk.set_capacity(Some(32 << 20));
+        let vfs = wrap(Arc::new(disk), SlowSnapshots(gate.clone()));
+        let components = Components { vfs, ..Components::os().unwrap() };
+        let settings = Settings { segment_bytes: 4 << 20, ..Settings::new("/data") };
+        let node = Node::open(settings, components, Opening::Primary, &|_| ()).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let mut random = Random::from_seed([1; 32]);
+        let value = Vec::from_iter((0..60_000).map(|_| random.next_u64() as u8));
+        let overwrite = || match node.engine().put("key", Write::new(&value)) {
+            Err(error) if error.kind() == ErrorKind::Overloaded => {
+                runtime.block_on(node.log().room(value.len()))
+            }
+            written => written.map(drop).map_err(Error::from_engine),
+        };
+
+        let held = gate.write().unwrap();
+        let refusal = (0..10_000).find_map(|_| overwrite().err()).unwrap();
+        let check = node.health().checks.into_iter().find(|check| check.0 == "disk").unwrap();
+        drop(held);
+        assert_eq!(refusal.code(), Code::Overloaded);
+        assert!(refusal.detail().contains("a snapshot is freeing space"), "{refusal}");
+        assert!(check.2.contains("a snapshot is freeing space"), "{check:?}");
+        (0..1000).for_each(|_| overwrite().unwrap());
+    }
 
     #[test]
     fn a_wait_for_a_quorum_is_counted_until_it_ends() {

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::HealthMonitor;
 use crate::node::{
+    NEARLY_FULL,
     error::Code,
     replication::Link,
     report::{Check, Status, set_state::nearly_fills},
@@ -49,6 +50,9 @@ impl HealthMonitor {
             None if self.is_disk_hung.load(Ordering::Relaxed) => ("disk", Status::Warn, hung_disk()),
             None if stats.disk_full => {
                 ("disk", Status::Warn, "full: writes are refused, deletes work".to_owned())
+            }
+            None if self.storage.engine.awaits_disk_space() => {
+                ("disk", Status::Warn, format!("{NEARLY_FULL}: writes wait for it, or must be retried"))
             }
             None => ("disk", Status::Ok, "has room".to_owned()),
         };

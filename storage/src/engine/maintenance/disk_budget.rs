@@ -45,6 +45,11 @@ impl Engine {
         known(disk.capacity.load(Relaxed).min(disk.tier_capacity.load(Relaxed)))
     }
 
+    /// Whether the log cannot grow until a snapshot frees space. If it frees none, the disk is [full](crate::Stats::disk_full).
+    pub fn awaits_disk_space(&self) -> bool {
+        self.core.wal.space() == Space::Short
+    }
+
     /// Sets the [capacity](Self::disk_capacity) of the followers that a write needs. With that much data this node refuses
     /// writes as on a full disk, and still takes deletes and consumers.
     pub fn set_peers_capacity(&self, capacity: Option<u64>) {
