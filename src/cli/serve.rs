@@ -54,8 +54,6 @@ use crate::{
         directory::create_dirs,
         error::{Code, Error, Result},
         replication::Names,
-        role::origin::REPLACED,
-        takeover::Replaced,
         traffic::History,
         users::DEFAULT_USER,
     },
@@ -64,10 +62,7 @@ use crate::{
         driver::{Driver, Options, Start},
         healing::open_checked,
     },
-    replication::{
-        failover::{Primary, log_successor},
-        link, messages,
-    },
+    replication::{link, messages},
     resp::{self, EarlyClient, LoadState, RedisConf},
     settings::Config,
 };
@@ -159,17 +154,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         })
         .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
     node.set_names(names);
-    if !node.topology().is_detached() {
-        let search = |own: &Primary<'_>| loading.search.after_load(own, &node);
-        match peers::find_successor(settings, &listener, &node.storage().vfs(), key.as_ref(), search)? {
-            Some(Replaced::By(successor)) => {
-                log_successor(&successor);
-                node.hand_over(successor)?;
-            }
-            Some(Replaced::InPlace) => startup.mark_detached(&node, REPLACED)?,
-            None => {}
-        }
-    }
+    startup.step_down_if_replaced(&node, &loading.search)?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
     notices.abort();

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 
 use super::handlers::Cluster;
 use crate::{
-    node::{error::Result, replication::show_id, role::origin::Origin, run_blocking},
+    node::{error::Result, replication::show_id, run_blocking},
     replication::status::Status,
 };
 
@@ -38,13 +38,15 @@ impl Cluster {
             self.step_down_if_replaced(join).await?;
         } else if self.leads() {
             self.step_down_if_known_replaced(join).await?;
+            // First, because the followers drop their own claims behind the fence.
+            node.wait_for(node.topology().store_claim()?).await?;
             node.wait_for(node.topology().set_fenced(true)?).await?;
         } else if !self.has_caught_up(target).await {
             return Ok(());
         }
         node.topology().trust_map();
         // If this fails, the next startup distrusts the map again.
-        run_blocking(move || Origin::settle(&*node.storage().vfs(), node.data_dir())).await
+        run_blocking(move || node.topology().settle_origin()).await
     }
 
     /// Compares runs, because a higher LSN may belong to another history, such as that of a drill.

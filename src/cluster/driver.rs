@@ -149,10 +149,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
-                // Otherwise a founder would announce its takeover much later.
-                if cluster.members.is_some() && cluster.node.upstream().is_some() {
-                    cluster.node.topology().set_open_takeover(false);
-                }
+                cluster.leave_claim_to_primary().await;
                 *cluster.setbacks() = Setbacks::default();
             }
         }
@@ -306,6 +303,11 @@ impl Cluster {
         // Before the report, which fails while the first set is down.
         let must_yield = self.node.topology().take_wish_to_flush();
         self.watch_frozen(memory, placement);
+        match self.node.topology().store_claim() {
+            Ok(stored) => self.node.wait_for(stored).await?,
+            // The report must not depend on room on the disk.
+            Err(error) => tracing::debug!("the takeover of this set is not stored yet: {error}"),
+        }
         if placement.own == FIRST {
             self.plan(memory, placement).await?;
         } else if memory.begins_round() {
@@ -377,7 +379,7 @@ impl Cluster {
 
     async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
         if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
-            // A fenced set takes over when its rival is down, which a replaced one must not.
+            // A fenced set is accepted when its rival is down, which a replaced one must not be.
             self.step_down_if_known_replaced(None).await?;
             self.node.topology().note_conflict(refusal.detail());
             self.node.wait_for(self.node.topology().set_fenced(true)?).await?;

@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     hints::{Hint, Hints},
-    message::{Named, Reply, Request},
+    message::{Arrival, Named, Reply, Request},
     outgoing::Export,
     setbacks::Setbacks,
     sets::{Transport, ask, check_reachable},
@@ -34,7 +34,7 @@ use crate::{
         takeover::Replaced,
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
-    placement::{FIRST, Map, Placement},
+    placement::{FIRST, Map, Placement, Set},
     replica_set::{members::Members, message},
     sync::Mutex,
 };
@@ -176,7 +176,7 @@ impl Cluster {
                 if let Some(common) = self.node.topology().common().await? {
                     self.ask_first(placement, &Request::Learn(common)).await?;
                 }
-                match self.node.topology().is_fenced() || self.node.topology().has_open_takeover() {
+                match self.node.topology().is_fenced() || self.node.topology().is_taking_over() {
                     true => {
                         Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
                     }
@@ -251,11 +251,11 @@ impl Cluster {
                     self.check_limits(max_key, max_value)?;
                     self.join(&data_set, nodes, &asked).await
                 }
-                Request::Report { number, data_set, nodes, epoch, shortage, failure, takeover } => {
+                Request::Report { number, data_set, nodes, epoch, shortage, failure, arrival } => {
                     self.setbacks().set_reason(number, failure);
                     self.node.topology().hear_shortage(number, shortage);
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
-                    self.note(number, &data_set, nodes, epoch, takeover).await
+                    self.note(number, &data_set, nodes, epoch, arrival).await
                 }
                 Request::Restart(id) => self.decide(|placement| placement.map.restart(id)).await,
                 Request::Complete(id) => {
@@ -420,7 +420,7 @@ impl Cluster {
         data_set: &str,
         nodes: Vec<Advertised>,
         epoch: u64,
-        takeover: Option<u64>,
+        arrival: Option<Arrival>,
     ) -> Result<Reply> {
         let placement = self.placement()?;
         let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
@@ -444,16 +444,20 @@ impl Cluster {
                 "the first set was restored, and waits until all sets have reported",
             ));
         }
+        let takes_over = arrival.is_some_and(|arrival| arrival.takes_over);
         // A replaced set must not be listed again. The map tells it that.
-        if takeover.is_none()
-            && self.node.topology().takeovers().get(&number).is_some_and(|(at, _)| epoch < *at)
-        {
+        if !takes_over && self.node.topology().takeovers().get(&number).is_some_and(|(at, _)| epoch < *at) {
             return Ok(Reply::Map(self.committed_map().await?));
         }
-        if let Some(run) = known.and(takeover) {
+        // The record of a move tells a set its own former addresses from those of a clone that has replaced it.
+        let is_unlisted =
+            |known: &Set| known.nodes.iter().all(|old| nodes.iter().all(|new| new.http != old.http));
+        if let Some(Arrival { run, .. }) = arrival
+            && known.is_some_and(|known| takes_over || is_unlisted(known))
+        {
             self.node.wait_for(self.node.topology().record_takeover(number, run)?).await?;
         }
-        if known.is_some_and(|known| known.nodes != nodes || takeover.is_some()) {
+        if known.is_some_and(|known| known.nodes != nodes || takes_over) {
             return self.decide(|placement| placement.map.report(number, nodes)).await;
         }
         match placement.map.epoch > epoch {
@@ -510,8 +514,8 @@ impl Cluster {
             epoch,
             shortage,
             failure: self.setbacks().reason(number),
-            takeover: (!topology.has_recent_report() && topology.is_taking_over())
-                .then(|| topology.short_run()),
+            arrival: (!topology.has_recent_report())
+                .then(|| Arrival { run: topology.short_run(), takes_over: topology.is_taking_over() }),
         })
     }
 }

@@ -52,6 +52,15 @@ impl Named {
     }
 }
 
+/// Identifies a primary that begins to report.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Arrival {
+    /// The short id of its run.
+    pub run: u64,
+    /// An operator wants its set to replace the listed nodes.
+    pub takes_over: bool,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Asks the first set to let this one join. `asked` is the address at which the caller reaches the cluster.
@@ -77,9 +86,9 @@ pub(super) enum Request {
         /// Why the last move to the set has failed. Release 0.2.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         failure: Option<String>,
-        /// The short id of the primary's run, if the set takes over. Release 0.2.0 omits it.
+        /// Only until a report is accepted, and again after a gap. Release 0.2.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        takeover: Option<u64>,
+        arrival: Option<Arrival>,
     },
     /// Asks the first set for a new number of a move. Attempts with the old number can't complete it any more.
     Restart(u64),

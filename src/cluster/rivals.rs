@@ -17,7 +17,7 @@ use crate::{
         error::{Code, Error, Result},
         role::origin::REPLACED,
         run_blocking,
-        takeover::{Doubt, Replaced},
+        takeover::Replaced,
     },
     placement::{Advertised, FIRST, Map, Set},
     replication::{peer::NoReply, status::Status},
@@ -49,7 +49,7 @@ impl Cluster {
         if self.members.is_some()
             && let Ok(Some(_)) = self.transport.successor(&self.node, join.as_ref()).await
         {
-            self.node.topology().doubt_map(Doubt::Replaced);
+            self.node.topology().doubt_map();
             self.news.notify_one();
         }
     }
@@ -73,12 +73,27 @@ impl Cluster {
 
     /// Ends a takeover that the cluster has accepted.
     pub(super) async fn end_takeover(&self) {
-        let node = self.node.clone();
-        if node.topology().has_open_takeover()
-            && let Err(error) = run_blocking(move || node.topology().end_takeover()).await
-        {
-            tracing::warn!("this node will announce its takeover again after a restart: {error}");
+        // The stored claim goes first, because after a crash it would override every map.
+        let end = async {
+            self.node.wait_for(self.node.topology().erase_claim()?).await?;
+            self.drop_claim().await
+        };
+        end.await.unwrap_or_else(warn_of_claim);
+    }
+
+    /// Drops the claim of a member that follows another one. It would otherwise announce its takeover much later.
+    pub(super) async fn leave_claim_to_primary(&self) {
+        if self.members.is_some() && self.node.upstream().is_some() && !self.node.topology().distrusts_map() {
+            self.drop_claim().await.unwrap_or_else(warn_of_claim);
         }
+    }
+
+    async fn drop_claim(&self) -> Result<()> {
+        if !self.node.topology().has_own_claim() {
+            return Ok(());
+        }
+        let node = self.node.clone();
+        run_blocking(move || node.topology().drop_claim()).await
     }
 
     /// As [`check`], and reports a refusal to the operator.
@@ -106,7 +121,7 @@ impl Cluster {
     pub(super) async fn accept_map(&self, map: &mut Map) -> Result<()> {
         let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
         let takes_over_first =
-            own.own == FIRST && self.members.is_none() && self.node.topology().has_open_takeover();
+            own.own == FIRST && self.members.is_none() && self.node.topology().is_taking_over();
         if takes_over_first && self.check_own_nodes(map).await.is_ok() {
             // Otherwise this node would be refused as its own rival, or send the other sets to those that it has replaced.
             map.report(FIRST, own.map.nodes(FIRST).to_vec());
@@ -191,6 +206,10 @@ async fn check_first(transport: &dyn Transport, listed: &[&Address], own: &Statu
         Some((at, _)) => Err(refusal(FIRST, at, "this node")),
         None => Ok(()),
     }
+}
+
+fn warn_of_claim(error: Error) {
+    tracing::warn!("this node may announce its takeover again: {error}");
 }
 
 fn refusal(set: u16, answers: &Address, refused: impl Display) -> Error {

@@ -124,7 +124,8 @@ impl Transport for Links {
         of: &'a Node,
         join: Option<&'a Address>,
     ) -> BoxFuture<'a, Result<Option<Replaced>>> {
-        Box::pin(successor_in_maps(of, join, self.key.as_ref(), |_| false))
+        // A first set that answers a report in time must not count as silent.
+        Box::pin(successor_in_maps(of, join, self.key.as_ref(), ANSWER_MAX, |_| false))
     }
 
     fn status(&self, of: &Address) -> Probed {

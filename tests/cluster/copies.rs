@@ -3,6 +3,7 @@
 //! Regression: a restore drill took the place of its original in the map, acknowledged writes were lost with it, and its deletes
 //! reached live keys.
 
+mod claims;
 mod detached;
 mod fenced;
 mod promoted;
@@ -33,6 +34,7 @@ use crate::{
 };
 
 const REFUSED: &str = "does not replace a replica set that still answers";
+const REPLACED: &str = "other nodes have replaced its set";
 
 /// Two sets of one node, and a key of each with the value `live`.
 struct Live {
@@ -151,6 +153,14 @@ fn replace_and_kill(live: &mut Live, set: usize) -> Node {
     }
     successor.kill();
     successor
+}
+
+/// Starts a single node, which must follow the listed `successor` from its first request.
+fn starts_behind(original: &mut Node, successor: &Node, key: &str) {
+    original.serve();
+    assert_eq!(original.info("role"), "slave");
+    original.says(&format!("{} has replaced this server", url(successor)));
+    assert!(successor.is_running() || put(original, key, "lost") >= 400);
 }
 
 /// Waits until a promoted node has stored that it needs to inform its old primary no more.

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::{
-    cli::peers::is_own,
+    cli::peers::{find_successor, is_own},
     config::ServerSettings,
     node::{
         Node, Opening, Topology,
@@ -29,10 +29,13 @@ use crate::{
             origin::{Origin, REPLACED, SUPERSEDED},
             restored,
         },
-        takeover::Doubt,
+        takeover::{Claim, Replaced},
     },
     replica_set::{self, driver::Start, healing::Healing},
-    replication::peer::Peer,
+    replication::{
+        failover::{Primary, Search, log_successor},
+        peer::Peer,
+    },
     tool,
 };
 
@@ -105,13 +108,15 @@ impl Startup<'_> {
             return self.detach(node, &why);
         }
         // The node may now call other nodes, and must do so before it opens its data.
-        if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
+        if stored != Origin::Copied {
+            if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
+        }
         let founds_successor = founds_set && node.topology().has_inherited_map();
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
         let opened = open(None)?;
         if founds_successor {
-            opened.0.topology().set_open_takeover(true);
+            opened.0.topology().begin_takeover(Claim::Firm);
         }
         self.unless_duplicate(opened, &decision, &stored)
     }
@@ -170,17 +175,41 @@ impl Startup<'_> {
         let mut origin = Origin::Original;
         if is_copy && node.placement().is_some() {
             tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
-            match stored {
-                Origin::Copied => node.topology().doubt_map(Doubt::Moved),
-                _ => node.topology().distrust_map(),
-            }
+            node.topology().distrust_map();
             origin = Origin::Attached;
+            // A read replica takes over only by a promotion.
+            if node.role() == Role::Primary || seat.is_some() {
+                match stored {
+                    // A restart must not take a move for an operator's decision.
+                    Origin::Copied => origin = Origin::Copied,
+                    _ => node.topology().begin_takeover(Claim::Firm),
+                }
+            }
         }
         // A full disk must not prevent a restart.
         if let Err(error) = origin.save(&*self.vfs, node.data_dir(), self.socket().as_deref()) {
             tracing::warn!("a copy of this directory may not be recognised as one: {error}");
         }
         Ok((node, seat))
+    }
+
+    /// Steps down if the `search` finds that this primary was replaced while it was down, or while it loaded its data.
+    ///
+    /// # Errors
+    /// `Io`; `Unsupported` if `ROLE` cannot be read.
+    pub(super) fn step_down_if_replaced(&self, node: &Node, search: &Search) -> Result<()> {
+        if node.topology().is_detached() {
+            return Ok(());
+        }
+        let search = |own: &Primary<'_>| search.after_load(own, node);
+        match find_successor(self.settings, self.http, &node.storage().vfs(), self.key, search)? {
+            Some(Replaced::By(successor)) => {
+                log_successor(&successor);
+                node.hand_over(successor).map(drop)
+            }
+            Some(Replaced::InPlace) => self.mark_detached(node, REPLACED),
+            None => Ok(()),
+        }
     }
 
     fn detach(&self, node: Node, why: &str) -> Result<Opened> {
@@ -191,7 +220,7 @@ impl Startup<'_> {
     ///
     /// # Errors
     /// `Io`.
-    pub(super) fn mark_detached(&self, node: &Node, why: &str) -> Result<()> {
+    fn mark_detached(&self, node: &Node, why: &str) -> Result<()> {
         Origin::Detached(why.to_owned()).save(&*self.vfs, node.data_dir(), None)?;
         if why == SUPERSEDED {
             node.topology().note_superseded();

@@ -81,6 +81,9 @@ pub(in crate::node) struct Document {
     /// Only in format version 4.
     #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
     pub takeovers: Takeovers,
+    /// This set takes over, and the cluster has not accepted it yet. Only in format version 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_over: bool,
 }
 
 /// The last takeover of each set of a cluster, by its number: the epoch, and the short id of the successor's run.
@@ -176,6 +179,7 @@ impl Document {
             || !self.users.revoked.is_empty()
             || !self.key_rules.is_empty()
             || !self.takeovers.is_empty()
+            || self.takes_over
         {
             FORMAT_OPERATIONS
         } else if !self.zones.is_empty()
@@ -369,6 +373,7 @@ impl ConfigStore {
             // The first set of a cluster may have that format before this one.
             document.users.revoked.clear();
             document.takeovers.clear();
+            document.takes_over = false;
         }
         document.format = document.format_needed().into();
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
@@ -437,6 +442,15 @@ mod tests {
         );
         let document = Document::parse(stored.as_bytes()).unwrap();
         assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
+    }
+
+    #[test]
+    fn takeovers_keep_their_bytes_and_need_format_4() {
+        for field in [r#""takeovers":{"2":[7,99]}"#, r#""takes_over":true"#] {
+            let stored = format!(r#"{{"format":4,"is_protected":false,"keys":[],{field}}}"#);
+            let document = Document::parse(stored.as_bytes()).unwrap();
+            assert_eq!((serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
+        }
     }
 
     /// A script that held a key and called `INFO` deadlocked with a change, which waited for that key.

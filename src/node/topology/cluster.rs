@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Topology,
     role::origin::{REPLACED, SUPERSEDED},
-    takeover::{Doubt, Takeovers},
+    takeover::{Claim, Takeovers},
     throttle::Throttle,
 };
 use crate::{
@@ -84,9 +84,9 @@ pub struct ClusterState {
     /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
     pub(super) reports: RwLock<Option<(Duration, Duration)>>,
     /// See `Topology::doubt_map`.
-    pub(super) doubt: OnceLock<Doubt>,
-    /// See `Topology::has_open_takeover`.
-    pub(super) has_open_takeover: AtomicBool,
+    pub(super) has_doubt: AtomicBool,
+    /// See `Topology::begin_takeover`.
+    pub(super) claim: RwLock<Option<Claim>>,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }

@@ -156,7 +156,7 @@ impl Topology {
             if let Some((own, common)) = &plan.cluster {
                 document.placement =
                     Some(Placement { own: *own, map: common.map.clone(), frozen: [].into() });
-                document.is_fenced = false;
+                (document.is_fenced, document.takes_over) = (false, false);
                 common.share_keys(document);
                 document.scaling.clone_from(&common.scaling);
             }

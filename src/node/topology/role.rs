@@ -22,7 +22,7 @@ use emberkeep_storage::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::sources::StoredSources;
-use super::Topology;
+use super::{Topology, takeover::Claim};
 use crate::node::{
     error::{Code, Error, Result},
     export::NewFile,
@@ -336,7 +336,11 @@ impl Topology {
     /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
         let left = self.decision()?.uninformed_primary().cloned();
-        self.set_open_takeover(left.is_some() || self.has_inherited_map());
+        if let Some(claim) =
+            self.has_inherited_map().then_some(Claim::Firm).or(left.clone().map(Claim::Against))
+        {
+            self.begin_takeover(claim);
+        }
         self.log.replication.order(Order::Lead(left));
         Ok(())
     }

@@ -2,6 +2,9 @@
 //!
 //! The successor may have the addresses of the old nodes. So from format version 4 the first set records each set's last takeover.
 //! The replaced nodes have an older map than that, and lack the successor's run.
+//!
+//! A node has a [`Claim`] from its own files. From format version 4 its primary also stores it in the configuration, for the other
+//! members and for later startups. A fence is no claim, because a directory that was only moved has one too.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -13,7 +16,13 @@ use super::{
     role::origin::{Origin, REPLACED},
 };
 pub(crate) use crate::node::configuration::document::Takeovers;
-use crate::node::error::{Error, Result};
+use crate::{
+    node::{
+        error::{Error, Result},
+        upgrade::FORMAT_OPERATIONS,
+    },
+    placement::FIRST,
+};
 
 /// A longer pause between two reports interrupts the service of a set. Meanwhile a promoted replica may have replaced it.
 const REPORT_GAP_MAX: Duration = Duration::from_secs(5);
@@ -29,13 +38,13 @@ pub(crate) enum Replaced {
     InPlace,
 }
 
-/// Why a node distrusts its map, although it does not take over.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
-    /// Its directory is a copy at the address of the original.
-    Moved,
-    /// The other sets know a successor of this member's set, or else this member is only behind.
-    Replaced,
+/// An operator's decision that this node replaces others, until the cluster accepts it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// The decision may be later than any map.
+    Firm,
+    /// The node was promoted to replace this one. Release 0.2.0 did not record an acceptance, so that may be long ago.
+    Against(Address),
 }
 
 impl Topology {
@@ -60,31 +69,92 @@ impl Topology {
             .is_some_and(|(_, latest)| self.storage.uptime_since(latest) < REPORT_GAP_MAX)
     }
 
-    /// Whether an operator wants this set to replace the nodes in the map, and the cluster has not accepted it yet. That decision
-    /// may be later than any map.
+    /// The claim of this set, if it takes over.
+    pub(crate) fn claim(&self) -> Option<Claim> {
+        self.config.cached_document().takes_over.then_some(Claim::Firm).or_else(|| self.own_claim())
+    }
+
+    fn own_claim(&self) -> Option<Claim> {
+        self.cluster.claim.read().clone()
+    }
+
+    /// Whether this set has a [`claim`](Self::claim).
     pub(crate) fn is_taking_over(&self) -> bool {
-        self.is_refused() && self.cluster.doubt.get().is_none() || self.has_open_takeover()
+        self.claim().is_some()
     }
 
-    /// As [`distrust_map`](Self::distrust_map), for a node that no operator has attached, and that therefore replaces no other.
-    pub(crate) fn doubt_map(&self, doubt: Doubt) {
-        self.cluster.doubt.get_or_init(|| doubt);
-        self.distrust_map();
+    /// Begins a takeover, if this node is in a cluster.
+    pub(crate) fn begin_takeover(&self, claim: Claim) {
+        *self.cluster.claim.write() = self.placement().and(Some(claim));
     }
 
-    /// Whether this member distrusts its map because of [`Doubt::Replaced`].
+    /// Stores the firm claim of this primary in the configuration, if the format has that field.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) fn store_claim(&self) -> Result<AckBarrier> {
+        let is_due =
+            self.own_claim() == Some(Claim::Firm) && self.config.format_version() >= FORMAT_OPERATIONS;
+        if is_due { self.set_takes_over(true) } else { Ok(AckBarrier::default()) }
+    }
+
+    /// Removes the claim from the configuration.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) fn erase_claim(&self) -> Result<AckBarrier> {
+        self.set_takes_over(false)
+    }
+
+    fn set_takes_over(&self, takes_over: bool) -> Result<AckBarrier> {
+        if self.config.cached_document().takes_over == takes_over {
+            return Ok(AckBarrier::default());
+        }
+        let ((), barrier) = self.config.change_document(|document| {
+            document.takes_over = takes_over;
+            Ok(())
+        })?;
+        Ok(barrier)
+    }
+
+    /// Removes this node's own claim, also from its files. After a restart, the map informs its old primary.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn drop_claim(&self) -> Result<()> {
+        *self.cluster.claim.write() = None;
+        self.old_primary_knows().and(self.settle_origin())
+    }
+
+    /// Whether this node has a claim from its own files.
+    pub(crate) fn has_own_claim(&self) -> bool {
+        self.own_claim().is_some()
+    }
+
+    /// Marks a copy that trusts its map as an original, unless the mark is the only record of its claim.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn settle_origin(&self) -> Result<()> {
+        if self.distrusts_map() || self.has_own_claim() && !self.config.cached_document().takes_over {
+            return Ok(());
+        }
+        Origin::settle(&*self.storage.vfs, self.storage.data_dir())
+    }
+
+    /// As [`distrust_map`](Self::distrust_map), because the other sets know a successor of this member's set. The member may also
+    /// be only behind.
+    pub(crate) fn doubt_map(&self) {
+        // A copy must still fence its set.
+        if !self.distrusts_map() {
+            self.cluster.has_doubt.store(true, Ordering::SeqCst);
+            self.distrust_map();
+        }
+    }
+
+    /// Whether this member distrusts its map because of [`doubt_map`](Self::doubt_map).
     pub(crate) fn may_be_replaced(&self) -> bool {
-        self.distrusts_map() && self.cluster.doubt.get() == Some(&Doubt::Replaced)
-    }
-
-    /// As [`is_taking_over`](Self::is_taking_over), for a promotion or a recovery. A copy has its fence instead.
-    pub(crate) fn has_open_takeover(&self) -> bool {
-        self.cluster.has_open_takeover.load(Ordering::Relaxed)
-    }
-
-    /// Begins or drops a takeover, if this node is in a cluster.
-    pub(crate) fn set_open_takeover(&self, is_open: bool) {
-        self.cluster.has_open_takeover.store(is_open && self.placement().is_some(), Ordering::Relaxed);
+        self.distrusts_map() && self.cluster.has_doubt.load(Ordering::SeqCst)
     }
 
     /// Whether the map is from an earlier term. On a single node, that is the only mark that a recovery leaves.
@@ -92,15 +162,6 @@ impl Topology {
         // A move to this set may begin a term too.
         self.placement().is_some_and(|placement| placement.coming().is_none())
             && self.placement_lsn().term() < self.storage.engine.stats().appended.term()
-    }
-
-    /// Records that the cluster has accepted this node. After a restart, the map informs its old primary.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub(crate) fn end_takeover(&self) -> Result<()> {
-        self.set_open_takeover(false);
-        self.old_primary_knows()
     }
 
     /// The takeovers that this node knows of.
@@ -113,8 +174,8 @@ impl Topology {
         self.storage.engine.runs().last().map_or(0, |(id, _)| shorten(*id))
     }
 
-    /// Records on the first set that a node with this [`short_run`](Self::short_run) has taken over `set`. Older formats keep only
-    /// the new epoch, which ends an [inherited map](Self::has_inherited_map).
+    /// Records on the first set that a node with this [`short_run`](Self::short_run) has taken over `set`, or has moved it to new
+    /// addresses. Older formats keep only the new epoch, which ends an [inherited map](Self::has_inherited_map).
     ///
     /// # Errors
     /// The errors of a write.
@@ -130,13 +191,23 @@ impl Topology {
         Ok(barrier)
     }
 
+    /// Whether `takeovers` has one of this set that this node's map lacks. Then returns whether this node's history has its run.
+    fn later_takeover(&self, takeovers: &Takeovers) -> Option<bool> {
+        let own = self.placement()?;
+        let (_, run) = takeovers.get(&own.own).filter(|(epoch, _)| *epoch > own.map.epoch)?;
+        Some(self.storage.engine.runs().iter().any(|(id, _)| shorten(*id) == *run))
+    }
+
     /// Whether `takeovers` shows that another node has taken over this set.
     pub(crate) fn was_taken_over(&self, takeovers: &Takeovers) -> bool {
-        let Some(own) = self.placement() else { return false };
-        // The first set may record a delayed report of this very set again.
-        let is_own = |run| self.storage.engine.runs().iter().any(|(id, _)| shorten(*id) == run);
-        takeovers.get(&own.own).is_some_and(|(epoch, run)| *epoch > own.map.epoch && !is_own(*run))
-            && !self.is_taking_over()
+        self.later_takeover(takeovers) == Some(false) && self.claim() != Some(Claim::Firm)
+    }
+
+    /// Whether a map with these `takeovers` lists former addresses of this very set.
+    pub(crate) fn lists_former_self(&self, takeovers: &Takeovers) -> bool {
+        let Some(own) = self.placement().map(|own| own.own).filter(|own| *own != FIRST) else { return false };
+        // This set has missed the reply to its report, or the first set has lost its latest maps and reuses their epochs.
+        self.later_takeover(takeovers) == Some(true) || takeovers.get(&own) < self.takeovers().get(&own)
     }
 
     /// Stops serving. A single node follows its successor. Any other node restarts as a detached copy.

@@ -15,6 +15,7 @@ use crate::{
         Node, Opening, Scope, TierSettings,
         error::{Code, Error, Result},
         role::{Decision, Membership},
+        takeover::Claim,
     },
     replica_set::raft,
     system,
@@ -85,6 +86,13 @@ pub fn recover(settings: Settings, components: Components) -> Result<Position> {
         engine.follow(&group.frames).map_err(Error::from_engine)?;
     }
     engine.promote().map_err(Error::from_engine)?;
+    node.topology().begin_takeover(Claim::Firm);
+    // On a full disk, the next startup finds the claim by the new term.
+    if let Err(error) = node.topology().store_claim()
+        && !matches!(error.code(), Code::StorageFull | Code::Overloaded)
+    {
+        return Err(error);
+    }
     let position = engine.position().wait().map_err(Error::from_engine)?;
     engine.close().map_err(Error::from_engine)?;
     Ledger::discard(&*vfs, &data_dir).map_err(Error::from_engine)?;

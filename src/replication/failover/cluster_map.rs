@@ -12,7 +12,8 @@ use crate::{
         Node,
         error::{Code, Error, Result},
         replication::{REMOVED, show_id},
-        takeover::{Replaced, Takeovers},
+        role::is_same,
+        takeover::{Claim, Replaced, Takeovers},
     },
     placement::{FIRST, Placement},
     replication::{
@@ -21,8 +22,6 @@ use crate::{
     },
 };
 
-/// How long a primary waits for another node, which may be down. A lost first packet is repeated after one second.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 /// The most sets that are asked. While the first set is down, all others ask every second.
 const SETS_ASKED_MAX: usize = 5;
 
@@ -35,8 +34,9 @@ struct View {
     caller_host: String,
 }
 
-/// Asks the other sets whether the set of this primary was replaced. `join` may lead to a first set that has moved. `is_own`
-/// recognises further addresses of this node, for the startup, during which it cannot answer itself.
+/// Asks the other sets whether the set of this primary was replaced. `join` may lead to a first set that has moved. Each node
+/// has to answer `within` this time. `is_own` recognises further addresses of this node, for the startup, during which it cannot
+/// answer itself.
 ///
 /// # Errors
 /// `Behind` if the first set does not answer, and no other set knows of a successor.
@@ -44,41 +44,38 @@ pub(crate) async fn successor_in_maps(
     node: &Node,
     join: Option<&Address>,
     key: Option<&PeerKey>,
+    within: Duration,
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Replaced>> {
-    let Some(own) = node.placement().filter(|_| !node.topology().is_taking_over()) else { return Ok(None) };
+    let claim = node.topology().claim();
+    let Some(own) = node.placement().filter(|_| claim != Some(Claim::Firm)) else { return Ok(None) };
     let others = own.map.sets.iter().filter(|(number, _)| **number != own.own).take(SETS_ASKED_MAX);
     let others = others.flat_map(|(number, set)| set.nodes.iter().map(|node| (*number, node.http.clone())));
     let asked = Vec::from_iter(others.chain(join.map(|at| (FIRST, at.clone()))));
     // The first set has the latest map, unless it was replaced itself.
     let is_awaited = |set: &u16| *set == FIRST || own.own == FIRST;
     let mut awaited: BTreeSet<u16> = asked.iter().map(|(set, _)| *set).filter(is_awaited).collect();
-    let ask = async |(set, at): (u16, Address)| (set, view_of(at, key).await);
+    let asker = Asker { node, own: &own, key, within };
+    let is_harmless =
+        |at: &Address| is_own(at) || matches!(&claim, Some(Claim::Against(left)) if is_same(left, at));
+    let ask = async |(set, at): (u16, Address)| (set, asker.view_of(at).await);
     let mut answers = FuturesUnordered::from_iter(asked.into_iter().map(ask));
     let (mut has_asked_first, mut silence) = (false, None);
     while let Some((set, answer)) = answers.next().await {
         // A removed member of the first set still refers a report to its primary.
         has_asked_first |= set == FIRST && answer.as_ref().err().is_none_or(|why| why.contains(REMOVED));
-        let (status, View { placement, takeovers, caller_host }) = match answer {
+        let (status, view) = match answer {
             Ok(answer) => answer,
             Err(why) => {
                 silence = silence.or((set == FIRST).then_some(why));
                 continue;
             }
         };
-        let Some(its) = placement.filter(|its| its.map.cluster == own.map.cluster) else { continue };
-        let (listed, reported) = (listed_in_place(&own, &its), own_address(node, &caller_host));
-        // A first set that has lost its latest maps reuses their epochs.
-        let has_missed_takeover =
-            own.own != FIRST && takeovers.get(&own.own) < node.topology().takeovers().get(&own.own);
-        if let Some(successor) = listed.first().filter(|_| !has_missed_takeover)
-            && !listed.iter().any(|at| Some(at) == reported.as_ref() || is_own(at))
-            && !join_all(listed.iter().map(|at| has_own_history(node, at, key))).await.contains(&true)
-        {
-            return Ok(Some(Replaced::By(successor.clone())));
-        }
-        if node.topology().was_taken_over(&takeovers) {
-            return Ok(Some(Replaced::InPlace));
+        let Some(its) = view.placement.as_ref().filter(|its| its.map.cluster == own.map.cluster) else {
+            continue;
+        };
+        if let Some(replaced) = asker.judge(its, &view, &is_harmless).await {
+            return Ok(Some(replaced));
         }
         if status.is_primary() && awaited.remove(&its.own) && awaited.is_empty() {
             break;
@@ -90,10 +87,47 @@ pub(crate) async fn successor_in_maps(
     }
 }
 
-async fn view_of(at: Address, key: Option<&PeerKey>) -> std::result::Result<(Status, View), String> {
-    let peer = Peer::new(at, key.cloned());
-    let answer = timeout(ANSWERS_WITHIN, peer.status_for_backup()).await;
-    answer.map_err(|late| format!("{}: {late}", peer.address()))?.map_err(|why: NoReply| why.to_string())
+/// A node that asks others about its set.
+struct Asker<'a> {
+    node: &'a Node,
+    own: &'a Placement,
+    key: Option<&'a PeerKey>,
+    within: Duration,
+}
+
+impl Asker<'_> {
+    async fn view_of(&self, at: Address) -> std::result::Result<(Status, View), String> {
+        let peer = Peer::new(at, self.key.cloned());
+        let answer = timeout(self.within, peer.status_for_backup()).await;
+        answer.map_err(|late| format!("{}: {late}", peer.address()))?.map_err(|why: NoReply| why.to_string())
+    }
+
+    /// The successor that the `view` of another set shows. An address that `is_harmless` is not that of a successor.
+    async fn judge(
+        &self,
+        its: &Placement,
+        view: &View,
+        is_harmless: impl Fn(&Address) -> bool,
+    ) -> Option<Replaced> {
+        let (topology, listed) = (self.node.topology(), listed_in_place(self.own, its));
+        let reported = own_address(self.node, &view.caller_host);
+        if let Some(successor) = listed.first()
+            && !topology.lists_former_self(&view.takeovers)
+            && !listed.iter().any(|at| Some(at) == reported.as_ref() || is_harmless(at))
+            && !join_all(listed.iter().map(|at| self.has_own_history(at))).await.contains(&true)
+        {
+            return Some(Replaced::By(successor.clone()));
+        }
+        topology.was_taken_over(&view.takeovers).then_some(Replaced::InPlace)
+    }
+
+    /// Whether the node `at` is this one or follows it, because this node's history has its latest run. A successor begins a new run.
+    async fn has_own_history(&self, at: &Address) -> bool {
+        let peer = Peer::new(at.clone(), self.key.cloned());
+        let Ok(Ok(status)) = timeout(self.within, peer.status()).await else { return false };
+        let runs = self.node.engine().runs();
+        status.runs.first().is_some_and(|(latest, _)| runs.iter().any(|(id, _)| show_id(*id) == *latest))
+    }
 }
 
 /// The nodes that the map of `other` lists for the set of `own`. Empty if that map is older, or lists the same nodes.
@@ -110,12 +144,4 @@ fn listed_in_place(own: &Placement, other: &Placement) -> Vec<Address> {
 fn own_address(node: &Node, host: &str) -> Option<Address> {
     let member = node.replica_set().nodes().first().map(|primary| primary.http.clone());
     member.or_else(|| Address::named(&node.names().http, host).ok())
-}
-
-/// Whether the node `at` is this one or follows it, because this node's history has its latest run. A successor begins a new run.
-async fn has_own_history(node: &Node, at: &Address, key: Option<&PeerKey>) -> bool {
-    let peer = Peer::new(at.clone(), key.cloned());
-    let Ok(Ok(status)) = timeout(ANSWERS_WITHIN, peer.status()).await else { return false };
-    let runs = node.engine().runs();
-    status.runs.first().is_some_and(|(latest, _)| runs.iter().any(|(id, _)| show_id(*id) == *latest))
 }

@@ -31,6 +31,8 @@ use crate::{
 
 /// The search is repeated if the data takes longer than this to load.
 const LONG_LOAD: Duration = Duration::from_secs(1);
+/// How long the startup waits for another set, which may be down. A lost first packet is repeated after one second.
+const MAPS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The message of a promoted node to its old primary.
 #[derive(Clone, Debug)]
@@ -116,7 +118,7 @@ impl Search {
     pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Replaced>> {
         if node.role() == Role::Primary && !node.is_member() && node.placement().is_some() {
             // A set also starts while the first one is down.
-            let in_maps = successor_in_maps(node, None, primary.key, primary.is_own);
+            let in_maps = successor_in_maps(node, None, primary.key, MAPS_WITHIN, primary.is_own);
             if let Some(replaced) = self.finish(in_maps.map(Result::unwrap_or_default), Replaced::By)? {
                 return Ok(Some(replaced));
             }

@@ -231,8 +231,10 @@ fn a_set_that_begins_from_copies_serves_no_key_until_its_map_is_confirmed() {
             assert_eq!(refused.status, 503);
             refused.text().contains("confirms its map")
         };
-        let is_settled =
-            |dir: &PathBuf| !fs::read_to_string(dir.join("ORIGIN")).unwrap().contains(r#""attached":true"#);
+        let is_settled = |dir: &PathBuf| {
+            let origin = fs::read_to_string(dir.join("ORIGIN")).unwrap();
+            !origin.contains(r#""attached":true"#) && !origin.contains(r#""file":null"#)
+        };
         eventually(|| dirs.iter().all(is_settled) && set.iter().all(has_fence));
         first.restart();
         all_have(&set, b"live");

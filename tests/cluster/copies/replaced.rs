@@ -7,16 +7,6 @@ use std::thread;
 
 use super::*;
 
-const REPLACED: &str = "other nodes have replaced its set";
-
-/// Starts a single node, which must follow the listed `successor` from its first request.
-fn starts_behind(original: &mut Node, successor: &Node, key: &str) {
-    original.serve();
-    assert_eq!(original.info("role"), "slave");
-    original.says(&format!("{} has replaced this server", url(successor)));
-    assert!(successor.is_running() || put(original, key, "lost") >= 400);
-}
-
 #[test]
 fn an_original_follows_the_successor_of_its_successor() {
     for set in [1, 0] {
@@ -83,25 +73,50 @@ fn an_original_follows_a_refused_replica_that_has_replaced_it_later() {
 }
 
 #[test]
-fn a_node_that_has_missed_its_own_move_serves_there_and_needs_a_promotion_elsewhere() {
-    let Live { sets: [first, mut second], keys: [_, key], .. } = Live::start();
+fn a_node_that_has_missed_its_own_move_serves_there_and_needs_a_promotion_elsewhere_in_an_older_format() {
+    for format in ["--format-version=4", "--format-version=3"] {
+        let mut live = Cluster::of(&[1, 1], &[format]);
+        let key = live.key_of_set(2);
+        let [first, second] = live.get_disjoint_mut([0, 1]).unwrap();
+        second.kill();
+        let before = configure(&second.data_dir, |_| ());
+        second.renumber();
+        second.serve();
+        eventually(|| lists(first, 1, second) && lists(second, 1, second));
+        second.kill();
+        configure(&second.data_dir, |config| *config = before.clone());
+        second.serve();
+        eventually(|| lists(second, 1, second) && put(first, &key, "later") < 300);
+
+        second.kill();
+        configure(&second.data_dir, |config| *config = before);
+        second.renumber();
+        second.serve();
+        // Without a record of the move, it cannot tell its second address from that of a successor.
+        if format.ends_with('3') {
+            second.site.run(&format!("promote --force {}", url(second))).is(0, &[]);
+        }
+        eventually(|| lists(first, 1, second) && has(first, &key, "later"));
+    }
+}
+
+#[test]
+fn a_moved_node_does_not_follow_its_old_address_in_the_map_of_a_rolled_back_first_set() {
+    let Live { sets: [mut first, mut second], keys: [_, key], .. } = Live::start();
+    first.kill();
+    let mut before = configure(&first.data_dir, |_| ());
+    first.serve();
     second.kill();
-    let before = configure(&second.data_dir, |_| ());
     second.renumber();
-    second.serve();
-    eventually(|| lists(&first, 1, &second) && lists(&second, 1, &second));
-    second.kill();
-    configure(&second.data_dir, |config| *config = before.clone());
     second.serve();
     eventually(|| lists(&second, 1, &second) && put(&first, &key, "later") < 300);
-
-    // At a third address, it cannot tell its second one from that of a successor.
+    before["placement"]["map"]["epoch"] = json!(map(&first)["epoch"].as_u64().unwrap() + 1);
     second.kill();
-    configure(&second.data_dir, |config| *config = before);
-    second.renumber();
+    first.kill();
+    configure(&first.data_dir, |config| *config = before);
+    first.serve();
     second.serve();
-    second.site.run(&format!("promote --force {}", url(&second))).is(0, &[]);
-    eventually(|| lists(&first, 1, &second) && has(&first, &key, "later"));
+    eventually(|| has(&first, &key, "later"));
 }
 
 #[test]
@@ -334,6 +349,15 @@ fn the_members_of_a_replaced_set_detach_until_they_are_attached() {
 
 #[test]
 fn lost_members_detach_when_they_return_to_the_addresses_of_their_recovered_set() {
+    lost_members_return(false);
+}
+
+#[test]
+fn lost_members_detach_if_their_recovered_set_has_restarted_before_the_first_set_answered() {
+    lost_members_return(true);
+}
+
+fn lost_members_return(restarts: bool) {
     let mut live = Cluster::of(&[1, 3], &[]);
     let key = live.key_of_set(2);
     live[1..].iter_mut().for_each(Node::kill);
@@ -343,6 +367,14 @@ fn lost_members_detach_when_they_return_to_the_addresses_of_their_recovered_set(
     };
     swap_directories(&mut live[2..], "new");
     let epoch = map(&live[0])["epoch"].as_u64();
+    if restarts {
+        live[0].kill();
+        live[1..].iter_mut().for_each(Node::spawn);
+        live[1..].iter_mut().for_each(|node| node.wait_serving());
+        eventually(|| live[1..].iter().all(|node| node.is_ready()));
+        live[1..].iter_mut().for_each(Node::kill);
+        live[0].serve();
+    }
     live[1..].iter_mut().for_each(Node::spawn);
     eventually(|| put(&live[0], &key, "later") < 300 && map(&live[0])["epoch"].as_u64() > epoch);
     live[1..].iter_mut().for_each(Node::kill);
@@ -354,34 +386,6 @@ fn lost_members_detach_when_they_return_to_the_addresses_of_their_recovered_set(
         live[2..].iter().any(|node| node.health().contains("detached copy"))
     });
     assert!(live[2..].iter().all(|node| node.health().contains(REPLACED)));
-}
-
-#[test]
-fn a_replaced_set_does_not_take_over_because_its_directories_were_moved() {
-    for size in [1, 3] {
-        let mut live = Cluster::of(&[1, size], &[]);
-        let key = live.key_of_set(2);
-        let mut copy = live.site.node(restore(&live[1], ""), &[]);
-        live[1..].iter_mut().for_each(Node::kill);
-        attach(&mut copy);
-        eventually(|| put(&live[0], &key, "later") < 300);
-        copy.kill();
-        for node in &mut live[1..] {
-            node.data_dir = clone(&node.data_dir, "moved");
-            node.spawn();
-        }
-        eventually(|| {
-            live[1].health().contains(REPLACED) || live[1].output().contains("has replaced this server")
-        });
-        // Then no node can report for the set any more.
-        eventually(|| match &live[1..] {
-            [single] => single.output().contains("takes no more writes"),
-            members => members.iter().filter(|node| node.health().contains("detached copy")).count() >= 2,
-        });
-        assert!(lists(&live[0], 1, &copy));
-        copy.serve();
-        eventually(|| has(&live[0], &key, "later"));
-    }
 }
 
 #[test]

@@ -47,9 +47,9 @@ pub(crate) enum Origin {
     /// The directory is new, or a server has used these very files.
     Original,
     /// A copy that takes the place of its original: an operator has attached it, or starts it on the same socket. In a cluster
-    /// it keeps this mark while it distrusts its map.
+    /// an operator's mark stays until the map is trusted, and the takeover is stored or accepted.
     Attached,
-    /// The directory's files were copied, and no server has started on the copy yet.
+    /// The directory's files were copied. In a cluster, a copy that continues as its original keeps this mark while it distrusts its map.
     Copied,
     /// The directory stays away from other nodes until an operator attaches it, for this reason.
     Detached(String),
@@ -136,13 +136,15 @@ impl Origin {
         })
     }
 
-    /// Marks an attached directory as an original. Keeps a mark that `cluster detach` has written meanwhile.
+    /// Marks a copy as an original. Keeps a mark that `cluster detach` has written meanwhile.
     ///
     /// # Errors
     /// `Io`.
     pub(crate) fn settle(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         match Stamp::load(vfs, dir)? {
-            Some(Stamp { attached: true, socket, .. }) => Origin::Original.save(vfs, dir, socket.as_deref()),
+            Some(Stamp { attached: true, socket, .. } | Stamp { file: None, socket, .. }) => {
+                Origin::Original.save(vfs, dir, socket.as_deref())
+            }
             _ => Ok(()),
         }
     }

@@ -8,6 +8,7 @@ use crate::node::{
     blocking::run_blocking,
     error::{Error, Result},
     replication::{HandOver, Link, Order, TakeOverAnswer, Upstream},
+    takeover::Claim,
 };
 
 impl Topology {
@@ -41,6 +42,10 @@ impl Topology {
                     "this node takes writes now, position={position} handed_over={is_handed_over}"
                 );
                 self.log.replication.order(Order::Lead(left));
+                // After a failure, the driver of the cluster retries this.
+                if let Ok(stored) = self.store_claim() {
+                    self.log.wait_for(stored).await.ok();
+                }
                 Ok(Promotion { position, is_handed_over, behind })
             }
             Err(error) => {
@@ -106,7 +111,7 @@ impl Topology {
         let position = self.storage.engine.position().await.map_err(Error::from_engine)?;
         prepare.await?;
         self.decide(Decision { left: left.clone(), ..Decision::default() })?;
-        self.set_open_takeover(true);
+        self.begin_takeover(Claim::Firm);
         // If the power fails from here on, the next start begins the term.
         let engine = self.storage.engine.clone();
         let promoted = run_blocking(move || engine.promote().map_err(Error::from_engine)).await;

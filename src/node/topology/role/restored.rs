@@ -82,7 +82,7 @@ impl Topology {
     /// The errors of a write.
     pub fn become_restored(&self, placement: Placement) -> Result<()> {
         let ((), _synced_by_close) = self.config.change_document(|document| {
-            (document.placement, document.is_fenced) = (Some(placement), false);
+            (document.placement, document.is_fenced, document.takes_over) = (Some(placement), false, false);
             Ok(())
         })?;
         self.storage.engine.close().map_err(Error::from_engine)
