@@ -25,11 +25,11 @@ use crate::{
         error::{Error, Result},
         replication::{Advertised, show_id},
         role::{
-            Decision,
+            Claim, Decision,
             origin::{Origin, REPLACED, SUPERSEDED},
             restored,
         },
-        takeover::{Claim, Replaced},
+        takeover::Replaced,
     },
     replica_set::{self, driver::Start, healing::Healing},
     replication::{

@@ -19,8 +19,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Topology,
-    role::origin::{REPLACED, SUPERSEDED},
-    takeover::{Claim, Takeovers},
+    role::{
+        Claim,
+        origin::{REPLACED, SUPERSEDED},
+    },
+    takeover::Takeovers,
     throttle::Throttle,
 };
 use crate::{

@@ -22,7 +22,7 @@ use emberkeep_storage::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::sources::StoredSources;
-use super::{Topology, takeover::Claim};
+use super::Topology;
 use crate::node::{
     error::{Code, Error, Result},
     export::NewFile,
@@ -217,6 +217,15 @@ pub fn is_same(a: &Address, b: &Address) -> bool {
             let a = resolved(a);
             resolved(b).iter().any(|b| a.contains(b))
         }
+}
+
+/// An operator's decision that this node replaces others, until the cluster accepts it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// The decision may be later than any map.
+    Firm,
+    /// The node was promoted to replace this one. Release 0.2.0 did not record an acceptance, so that may be long ago.
+    Against(Address),
 }
 
 impl Topology {

@@ -13,13 +13,16 @@ use emberkeep_storage::AckBarrier;
 
 use super::{
     Topology,
-    role::origin::{Origin, REPLACED},
+    role::{
+        Claim,
+        origin::{Origin, REPLACED},
+    },
 };
 pub(crate) use crate::node::configuration::document::Takeovers;
 use crate::{
     node::{
+        configuration::upgrade::FORMAT_OPERATIONS,
         error::{Error, Result},
-        upgrade::FORMAT_OPERATIONS,
     },
     placement::FIRST,
 };
@@ -36,15 +39,6 @@ pub(crate) enum Replaced {
     By(Address),
     /// The addresses in the map do not tell the successor from this node.
     InPlace,
-}
-
-/// An operator's decision that this node replaces others, until the cluster accepts it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
-    /// The decision may be later than any map.
-    Firm,
-    /// The node was promoted to replace this one. Release 0.2.0 did not record an acceptance, so that may be long ago.
-    Against(Address),
 }
 
 impl Topology {

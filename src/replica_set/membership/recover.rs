@@ -14,8 +14,7 @@ use crate::{
     node::{
         Node, Opening, Scope, TierSettings,
         error::{Code, Error, Result},
-        role::{Decision, Membership},
-        takeover::Claim,
+        role::{Claim, Decision, Membership},
     },
     replica_set::raft,
     system,

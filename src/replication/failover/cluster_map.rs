@@ -12,8 +12,8 @@ use crate::{
         Node,
         error::{Code, Error, Result},
         replication::{REMOVED, show_id},
-        role::is_same,
-        takeover::{Claim, Replaced, Takeovers},
+        role::{Claim, is_same},
+        takeover::{Replaced, Takeovers},
     },
     placement::{FIRST, Placement},
     replication::{

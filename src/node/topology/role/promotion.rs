@@ -3,12 +3,11 @@
 use emberkeep_client::Address;
 use emberkeep_storage::{Position, Role};
 
-use super::{Decision, Promotion, Topology};
+use super::{Claim, Decision, Promotion, Topology};
 use crate::node::{
     blocking::run_blocking,
     error::{Error, Result},
     replication::{HandOver, Link, Order, TakeOverAnswer, Upstream},
-    takeover::Claim,
 };
 
 impl Topology {
