@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     hints::{Hint, Hints},
-    message::{Arrival, Named, Reply, Request},
+    message::{Named, Reply, Reporter, Request},
     outgoing::Export,
     setbacks::Setbacks,
     sets::{Transport, ask, check_reachable},
@@ -30,6 +30,7 @@ use crate::{
         cluster::ClusterMetadata,
         error::{Code, Error, Result},
         replication::{Advertised, show_id},
+        role::Claim,
         run_blocking,
         takeover::Replaced,
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
@@ -251,11 +252,11 @@ impl Cluster {
                     self.check_limits(max_key, max_value)?;
                     self.join(&data_set, nodes, &asked).await
                 }
-                Request::Report { number, data_set, nodes, epoch, shortage, failure, arrival } => {
+                Request::Report { number, data_set, nodes, epoch, shortage, failure, reporter } => {
                     self.setbacks().set_reason(number, failure);
                     self.node.topology().hear_shortage(number, shortage);
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
-                    self.note(number, &data_set, nodes, epoch, arrival).await
+                    self.note(number, &data_set, nodes, epoch, reporter).await
                 }
                 Request::Restart(id) => self.decide(|placement| placement.map.restart(id)).await,
                 Request::Complete(id) => {
@@ -420,7 +421,7 @@ impl Cluster {
         data_set: &str,
         nodes: Vec<Advertised>,
         epoch: u64,
-        arrival: Option<Arrival>,
+        reporter: Option<Reporter>,
     ) -> Result<Reply> {
         let placement = self.placement()?;
         let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
@@ -444,7 +445,7 @@ impl Cluster {
                 "the first set was restored, and waits until all sets have reported",
             ));
         }
-        let takes_over = arrival.is_some_and(|arrival| arrival.takes_over);
+        let takes_over = reporter.is_some_and(|reporter| reporter.takes_over);
         // A replaced set must not be listed again. The map tells it that.
         if !takes_over && self.node.topology().takeovers().get(&number).is_some_and(|(at, _)| epoch < *at) {
             return Ok(Reply::Map(self.committed_map().await?));
@@ -452,7 +453,7 @@ impl Cluster {
         // The record of a move tells a set its own former addresses from those of a clone that has replaced it.
         let is_unlisted =
             |known: &Set| known.nodes.iter().all(|old| nodes.iter().all(|new| new.http != old.http));
-        if let Some(Arrival { run, .. }) = arrival
+        if let Some(Reporter { run, .. }) = reporter
             && known.is_some_and(|known| takes_over || is_unlisted(known))
         {
             self.node.wait_for(self.node.topology().record_takeover(number, run)?).await?;
@@ -514,8 +515,10 @@ impl Cluster {
             epoch,
             shortage,
             failure: self.setbacks().reason(number),
-            arrival: (!topology.has_recent_report())
-                .then(|| Arrival { run: topology.short_run(), takes_over: topology.is_taking_over() }),
+            reporter: Some(Reporter {
+                run: topology.short_run(),
+                takes_over: !topology.has_recent_report() && topology.claim() == Some(Claim::Firm),
+            }),
         })
     }
 }

@@ -52,12 +52,12 @@ impl Named {
     }
 }
 
-/// Identifies a primary that begins to report.
+/// The primary that sends a report.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Arrival {
+pub(super) struct Reporter {
     /// The short id of its run.
     pub run: u64,
-    /// An operator wants its set to replace the listed nodes.
+    /// An operator wants its set to replace the listed nodes, and no recent report was accepted.
     pub takes_over: bool,
 }
 
@@ -86,9 +86,9 @@ pub(super) enum Request {
         /// Why the last move to the set has failed. Release 0.2.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         failure: Option<String>,
-        /// Only until a report is accepted, and again after a gap. Release 0.2.0 omits it.
+        /// Release 0.2.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        arrival: Option<Arrival>,
+        reporter: Option<Reporter>,
     },
     /// Asks the first set for a new number of a move. Attempts with the old number can't complete it any more.
     Restart(u64),

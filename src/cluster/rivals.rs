@@ -120,8 +120,9 @@ impl Cluster {
     /// `Fork` if it replaces a set which still answers: it comes from a copy.
     pub(super) async fn accept_map(&self, map: &mut Map) -> Result<()> {
         let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
-        let takes_over_first =
-            own.own == FIRST && self.members.is_none() && self.node.topology().is_taking_over();
+        // A copy has only the addresses of its backup.
+        let is_successor = self.node.topology().is_taking_over() && !self.node.topology().is_fenced();
+        let takes_over_first = own.own == FIRST && self.members.is_none() && is_successor;
         if takes_over_first && self.check_own_nodes(map).await.is_ok() {
             // Otherwise this node would be refused as its own rival, or send the other sets to those that it has replaced.
             map.report(FIRST, own.map.nodes(FIRST).to_vec());

@@ -86,7 +86,8 @@ pub(in crate::node) struct Document {
     pub takes_over: bool,
 }
 
-/// The last takeover of each set of a cluster, by its number: the epoch, and the short id of the successor's run.
+/// For each set of a cluster, by its number, the last takeover or move to new addresses: the epoch, and the short id of the
+/// primary's run.
 pub(crate) type Takeovers = BTreeMap<u16, (u64, u64)>;
 
 /// An import that repeats the writes of another server.

@@ -224,7 +224,8 @@ pub fn is_same(a: &Address, b: &Address) -> bool {
 pub(crate) enum Claim {
     /// The decision may be later than any map.
     Firm,
-    /// The node was promoted to replace this one. Release 0.2.0 did not record an acceptance, so that may be long ago.
+    /// The node was promoted to replace this one, and has no other mark of that. The promotion may be long ago, because release
+    /// 0.2.0 did not record an acceptance.
     Against(Address),
 }
 

@@ -1,7 +1,8 @@
 //! A *takeover*: a promoted read replica, an attached copy or a recovered member replaces the nodes of a set in a cluster.
 //!
 //! The successor may have the addresses of the old nodes. So from format version 4 the first set records each set's last takeover.
-//! The replaced nodes have an older map than that, and lack the successor's run.
+//! The replaced nodes have an older map than that, and lack the successor's run. A move to new addresses is recorded in the same way,
+//! because a clone of the set's disks makes the same report.
 //!
 //! A node has a [`Claim`] from its own files. From format version 4 its primary also stores it in the configuration, for the other
 //! members and for later startups. A fence is no claim, because a directory that was only moved has one too.
@@ -130,7 +131,8 @@ impl Topology {
     /// # Errors
     /// `Io`.
     pub(crate) fn settle_origin(&self) -> Result<()> {
-        if self.distrusts_map() || self.has_own_claim() && !self.config.cached_document().takes_over {
+        let is_claim_unstored = self.has_own_claim() && !self.config.cached_document().takes_over;
+        if self.distrusts_map() || is_claim_unstored {
             return Ok(());
         }
         Origin::settle(&*self.storage.vfs, self.storage.data_dir())
@@ -151,7 +153,7 @@ impl Topology {
         self.distrusts_map() && self.cluster.has_doubt.load(Ordering::SeqCst)
     }
 
-    /// Whether the map is from an earlier term. On a single node, that is the only mark that a recovery leaves.
+    /// Whether the map is from an earlier term. Without a stored claim, that is the only mark that a recovery leaves.
     pub(crate) fn has_inherited_map(&self) -> bool {
         // A move to this set may begin a term too.
         self.placement().is_some_and(|placement| placement.coming().is_none())

@@ -97,6 +97,23 @@ fn an_attached_copy_takes_over_after_a_restart() {
     }
 }
 
+#[test]
+fn a_move_is_recorded_although_the_first_report_only_updates_the_first_set() {
+    let Live { sets: [mut first, mut second], keys: [_, key], .. } = Live::start();
+    first.kill();
+    second.kill();
+    configure(&second.data_dir, |config| {
+        let epoch = &mut config["placement"]["map"]["epoch"];
+        *epoch = json!(epoch.as_u64().unwrap() + 1);
+    });
+    second.renumber();
+    first.serve();
+    second.serve();
+    eventually(|| lists(&second, 1, &second) && has(&first, &key, "live"));
+    first.kill();
+    assert!(configure(&first.data_dir, |_| ())["takeovers"]["2"].is_array());
+}
+
 /// Release 0.2.0 does not store that a promotion has ended while the old primary is down.
 #[test]
 fn a_node_that_an_older_release_has_promoted_follows_its_successor() {

@@ -26,6 +26,23 @@ fn a_restored_set_replaces_a_lost_one_once_it_is_attached() {
 }
 
 #[test]
+fn a_restored_first_set_keeps_an_address_that_it_got_after_its_backup() {
+    let Live { sets: [mut first, mut second], keys, .. } = Live::start();
+    let restored = restore(&first, "");
+    first.kill();
+    first.renumber();
+    first.serve();
+    second.set_flags(&["--join", &url(&first)]).restart();
+    eventually(|| lists(&second, 0, &first) && put(&second, &keys[1], "later") < 300);
+    second.set_flags(&[]).restart();
+    first.data_dir = restored;
+    attach(&mut first);
+    eventually(|| first.is_ready() && map(&first)["epoch"] == map(&second)["epoch"]);
+    assert!(lists(&second, 0, &first));
+    eventually(|| has(&second, &keys[0], "live"));
+}
+
+#[test]
 fn an_attached_set_names_the_slots_that_it_got_after_its_backup() {
     let mut live = Live::start();
     let restored = restore(&live.sets[1], "");
