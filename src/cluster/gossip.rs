@@ -219,13 +219,14 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
 }
 
 impl Cluster {
-    /// The address of this node, and those of all others in the cluster. `None`: it is alone, or does not know them yet.
-    fn nodes(&self) -> Option<(Address, Vec<Address>)> {
+    /// The address of this node, and those of all others in the cluster. `None`: it is alone or a read replica, or
+    /// does not know them yet.
+    pub(super) fn nodes(&self) -> Option<(Address, Vec<Address>)> {
         let (set, placement) = (self.node.replica_set(), self.node.placement());
         let sets = || placement.iter().flat_map(|placement| &placement.map.sets);
         let own = set.members.get(&set.own).map(|own| own.http.clone()).or_else(|| {
-            let own = placement.as_ref()?.own;
-            // A set of one node.
+            // A set of one node. Its read replica would speak in the name of the primary, and get it declared dead.
+            let own = placement.as_ref().filter(|_| self.leads())?.own;
             sets().find(|(number, _)| **number == own)?.1.nodes.first().map(|own| own.http.clone())
         })?;
         let all = set.members.into_values().chain(sets().flat_map(|(_, set)| set.nodes.clone()));
