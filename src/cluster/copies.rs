@@ -8,7 +8,8 @@
 //! | leads | it fences the whole set, until the cluster confirms the map (`driver`) |
 //! | has caught up with a primary | its log has a current map, or that fence: a primary has no status before it wrote it |
 //!
-//! A member whose set may have been replaced waits in the same way. If it leads, it asks the other sets again, and needs no fence.
+//! So does a node that finds its slots in the hands of other sets. A member whose set may have been replaced waits in the same way,
+//! but if it leads, it asks the other sets again, and needs no fence.
 
 use emberkeep_client::Address;
 use futures_util::future::join_all;
@@ -33,14 +34,17 @@ impl Cluster {
         join: Option<&Address>,
     ) -> Result<()> {
         let node = self.node.clone();
-        if self.leads() && node.topology().may_be_replaced() {
-            // A primary has the latest map of its set, so this answer is final.
-            self.step_down_if_replaced(join).await?;
-        } else if self.leads() {
-            self.step_down_if_known_replaced(join).await?;
-            // First, because the followers drop their own claims behind the fence.
-            node.wait_for(node.topology().store_claim()?).await?;
-            node.wait_for(node.topology().set_fenced(true)?).await?;
+        if self.leads() {
+            match node.topology().may_be_replaced() {
+                // A primary has the latest map of its set, so this answer is final.
+                true => self.step_down_if_replaced(join).await?,
+                false => self.step_down_if_known_replaced(join).await?,
+            }
+            if !node.topology().may_be_replaced() {
+                // First, because the followers drop their own claims behind the fence.
+                node.wait_for(node.topology().store_claim()?).await?;
+                node.wait_for(node.topology().set_fenced(true)?).await?;
+            }
         } else if !self.has_caught_up(target).await {
             return Ok(());
         }

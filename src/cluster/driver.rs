@@ -374,6 +374,9 @@ impl Cluster {
         if is_fenced || !has_waited && !sets().all(is_heard) {
             return Ok(());
         }
+        if begins_round {
+            self.drop_lost_members(&placement.map).await?;
+        }
         self.rebalance(&mut memory.rebalance).await
     }
 

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     node::{
         error::{Code, Error, Result},
+        replication::show_id,
         role::origin::REPLACED,
         run_blocking,
         takeover::Replaced,
@@ -131,6 +132,25 @@ impl Cluster {
             Some(self.check_nodes((*number, known), &map.sets.get(number)?.nodes, false))
         });
         join_all(checks).await.into_iter().collect()
+    }
+
+    /// Lists only this single node for the first set, if it has replaced a replica set at the address of a member. Without
+    /// `--advertise` it does not know which address that is.
+    pub(super) async fn drop_lost_members(&self, map: &Map) -> Result<()> {
+        let listed = map.nodes(FIRST);
+        if self.members.is_some() || listed.len() < 2 || self.own_nodes().is_some() {
+            return Ok(());
+        }
+        let run = self.node.engine().runs().last().map(|(id, _)| show_id(*id));
+        let statuses = join_all(listed.iter().map(|node| self.transport.status(&node.http))).await;
+        let is_own =
+            |status: &Status| status.is_primary() && status.runs.first().map(|(id, _)| id) == run.as_ref();
+        if let Some((own, _)) =
+            listed.iter().zip(statuses).find(|(_, status)| status.as_ref().is_ok_and(is_own))
+        {
+            self.decide(|placement| placement.map.report(FIRST, vec![own.clone()])).await?;
+        }
+        Ok(())
     }
 
     /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:

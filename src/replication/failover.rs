@@ -12,7 +12,7 @@ use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-pub(super) use self::search::watch_replicas;
+pub(super) use self::{cluster_map::check_map, search::watch_replicas};
 pub(crate) use self::{
     cluster_map::successor_in_maps,
     startup::{Notice, Primary, Search, log_successor},

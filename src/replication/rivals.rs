@@ -8,7 +8,7 @@ use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY, is_same},
+    failover::{AGAIN, ASKS_REPLICAS, WAITS_FOR_PRIMARY, check_map, is_same},
     peer::{
         ANSWERS_WITHIN,
         NoReply::{self, Lost, NotReady, Refused},
@@ -51,10 +51,11 @@ pub(super) async fn judge(
     // A node that has not answered the handover may still run, and reject this node or take writes that this node lacks.
     let ask_followed =
         (outcome == HandOver::NoAnswer).then(|| timeout(ANSWERS_WITHIN, ask(node, followed, Kind::Followed)));
-    let (of_sources, of_siblings, of_followed) = tokio::join!(
+    let (of_sources, of_siblings, of_followed, ()) = tokio::join!(
         ask_all(node, &nodes, Kind::Source, key),
         ask_all(node, &siblings, Kind::Sibling, key),
         OptionFuture::from(ask_followed),
+        check_map(node, key),
     );
     let answers =
         Vec::from_iter(of_sources.into_iter().chain(of_siblings).chain(of_followed.and_then(Result::ok)));

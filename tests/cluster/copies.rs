@@ -6,6 +6,7 @@
 mod claims;
 mod detached;
 mod fenced;
+mod outdated;
 mod promoted;
 mod replaced;
 
@@ -216,4 +217,10 @@ fn configure(dir: &Path, change: impl FnOnce(&mut Value)) -> Value {
     engine.set_config(config.to_string().as_bytes(), None).unwrap().wait().unwrap();
     engine.close().unwrap();
     config
+}
+
+/// Makes the map in a configuration later, and changes nothing else.
+fn skip_epochs(config: &mut Value, count: u64) {
+    let epoch = &mut config["placement"]["map"]["epoch"];
+    *epoch = json!(epoch.as_u64().unwrap() + count);
 }

@@ -48,7 +48,7 @@ pub(in crate::node) struct Document {
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub term_base: u64,
-    /// The set began from a copy, or was refused as one. A fenced set serves no key until the cluster confirms its map.
+    /// The set began from a copy, was refused as one, or has missed a move. A fenced set serves no key until the cluster confirms its map.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
     /// The settings of the replica set that has, or had, this data.
@@ -145,9 +145,9 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// Why a fenced set refuses a request.
-pub(in crate::node) const FENCED: &str = "this replica set is a copy, and serves no key until the cluster confirms its map: stop its \
-                                 original, start the other sets, and remove lost ones with `cluster forget`; the first set \
-                                 needs one of its old addresses";
+pub(in crate::node) const FENCED: &str = "this replica set is a copy or has missed a move of slots, and serves no key until the \
+                                 cluster confirms its map: stop the original of a copy, start the other sets, and remove lost ones \
+                                 with `cluster forget`; the first set needs one of its old addresses, or `--join` on the others";
 
 /// # Errors
 /// `Moving`. Clients retry that, which suits the short overlap during a promotion.

@@ -248,8 +248,8 @@ impl Topology {
         Ok(barrier)
     }
 
-    /// Fences this node alone: it began from a copy, whose map may be stale, and it may be unable to write the fence of its set.
-    /// Call this before clients are served.
+    /// Fences this node alone: its map may be stale, and it may be unable to write the fence of its set. A copy calls this before
+    /// clients are served.
     pub fn distrust_map(&self) {
         self.cluster.distrusts_map.store(true, Ordering::SeqCst);
     }

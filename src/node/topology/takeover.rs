@@ -10,7 +10,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use emberkeep_client::Address;
-use emberkeep_storage::AckBarrier;
+use emberkeep_storage::{AckBarrier, Role};
 
 use super::{
     Topology,
@@ -25,7 +25,7 @@ use crate::{
         configuration::upgrade::FORMAT_OPERATIONS,
         error::{Error, Result},
     },
-    placement::FIRST,
+    placement::{FIRST, Map},
 };
 
 /// A longer pause between two reports interrupts the service of a set. Meanwhile a promoted replica may have replaced it.
@@ -146,6 +146,28 @@ impl Topology {
             self.cluster.has_doubt.store(true, Ordering::SeqCst);
             self.distrust_map();
         }
+    }
+
+    /// As [`distrust_map`](Self::distrust_map), if the `later` map of another set denies this one a slot that it serves. A move
+    /// freezes its slots first, so this node has missed that move, or its set was forgotten.
+    pub(crate) fn distrust_if_outdated(&self, later: &Map) {
+        let Some(own) = self.placement().filter(|own| own.map.epoch < later.epoch) else { return };
+        let (mut lost, listed) = (own.served(), later.sets.get(&own.own));
+        listed.iter().for_each(|set| lost.remove(&set.slots));
+        // Such a member gets the map from its primary.
+        let may_be_behind = self.log.is_member()
+            && self.log.role() != Role::Primary
+            && listed.is_some()
+            && !self.is_taking_over();
+        if lost.is_empty() || may_be_behind || self.is_fenced() && !self.may_be_replaced() {
+            return;
+        }
+        self.distrust_map();
+        self.cluster.has_doubt.store(false, Ordering::SeqCst);
+        tracing::warn!(
+            "other sets own slots of this node, which serves no key until the cluster confirms its map, slots={}",
+            lost.len()
+        );
     }
 
     /// Whether this member distrusts its map because of [`doubt_map`](Self::doubt_map).

@@ -22,6 +22,8 @@ use crate::{
     },
 };
 
+/// How long a startup or a promotion waits for another set, which may be down. A lost first packet is repeated after one second.
+pub(super) const MAPS_WITHIN: Duration = Duration::from_secs(2);
 /// The most sets that are asked. While the first set is down, all others ask every second.
 const SETS_ASKED_MAX: usize = 5;
 
@@ -36,7 +38,7 @@ struct View {
 
 /// Asks the other sets whether the set of this primary was replaced. `join` may lead to a first set that has moved. Each node
 /// has to answer `within` this time. `is_own` recognises further addresses of this node, for the startup, during which it cannot
-/// answer itself.
+/// answer itself. Also makes the node distrust an outdated map.
 ///
 /// # Errors
 /// `Behind` if the first set does not answer, and no other set knows of a successor.
@@ -47,8 +49,24 @@ pub(crate) async fn successor_in_maps(
     within: Duration,
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Replaced>> {
-    let claim = node.topology().claim();
-    let Some(own) = node.placement().filter(|_| claim != Some(Claim::Firm)) else { return Ok(None) };
+    search(node, node.topology().claim(), join, key, within, is_own).await
+}
+
+/// Makes a read replica distrust its map before its promotion, if it has missed a move of its slots.
+pub(in crate::replication) async fn check_map(node: &Node, key: Option<&PeerKey>) {
+    search(node, Some(Claim::Firm), None, key, MAPS_WITHIN, |_| false).await.ok();
+}
+
+async fn search(
+    node: &Node,
+    claim: Option<Claim>,
+    join: Option<&Address>,
+    key: Option<&PeerKey>,
+    within: Duration,
+    is_own: impl Fn(&Address) -> bool,
+) -> Result<Option<Replaced>> {
+    let Some(own) = node.placement() else { return Ok(None) };
+    let may_be_replaced = claim != Some(Claim::Firm);
     let others = own.map.sets.iter().filter(|(number, _)| **number != own.own).take(SETS_ASKED_MAX);
     let others = others.flat_map(|(number, set)| set.nodes.iter().map(|node| (*number, node.http.clone())));
     let asked = Vec::from_iter(others.chain(join.map(|at| (FIRST, at.clone()))));
@@ -74,14 +92,15 @@ pub(crate) async fn successor_in_maps(
         let Some(its) = view.placement.as_ref().filter(|its| its.map.cluster == own.map.cluster) else {
             continue;
         };
-        if let Some(replaced) = asker.judge(its, &view, &is_harmless).await {
+        if may_be_replaced && let Some(replaced) = asker.judge(its, &view, &is_harmless).await {
             return Ok(Some(replaced));
         }
+        node.topology().distrust_if_outdated(&its.map);
         if status.is_primary() && awaited.remove(&its.own) && awaited.is_empty() {
             break;
         }
     }
-    match silence.filter(|_| !has_asked_first) {
+    match silence.filter(|_| may_be_replaced && !has_asked_first) {
         Some(why) => Err(Error::new(Code::Behind, format!("the first set does not answer: {why}"))),
         None => Ok(None),
     }

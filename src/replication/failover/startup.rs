@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{
     AGAIN,
-    cluster_map::successor_in_maps,
+    cluster_map::{MAPS_WITHIN, successor_in_maps},
     search::{History, ask_all},
 };
 use crate::{
@@ -31,8 +31,6 @@ use crate::{
 
 /// The search is repeated if the data takes longer than this to load.
 const LONG_LOAD: Duration = Duration::from_secs(1);
-/// How long the startup waits for another set, which may be down. A lost first packet is repeated after one second.
-const MAPS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The message of a promoted node to its old primary.
 #[derive(Clone, Debug)]

@@ -102,10 +102,7 @@ fn a_move_is_recorded_although_the_first_report_only_updates_the_first_set() {
     let Live { sets: [mut first, mut second], keys: [_, key], .. } = Live::start();
     first.kill();
     second.kill();
-    configure(&second.data_dir, |config| {
-        let epoch = &mut config["placement"]["map"]["epoch"];
-        *epoch = json!(epoch.as_u64().unwrap() + 1);
-    });
+    configure(&second.data_dir, |config| skip_epochs(config, 1));
     second.renumber();
     first.serve();
     second.serve();

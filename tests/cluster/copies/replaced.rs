@@ -135,7 +135,7 @@ fn an_original_that_was_replaced_between_two_reports_follows_its_successor() {
 
 #[test]
 fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_nodes() {
-    for is_recovered in [false, true] {
+    for (is_recovered, has_missed_moves) in [(false, false), (true, false), (true, true)] {
         let mut live = Cluster::of(&[if is_recovered { 3 } else { 1 }, 1], &[]);
         let (key, second) = (live.key_of_set(1), live.len() - 1);
         let mut successor = if is_recovered {
@@ -148,11 +148,15 @@ fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_no
             replica.kill();
             replica
         };
-        for weight in [2, 1] {
-            live[0].insist("POST", &format!("/cluster/sets/2?weight={weight}"), b"");
-            live.wait_for_weights(&[1, weight]);
+        if has_missed_moves {
+            live[0].insist("POST", "/cluster/sets/2?weight=2", b"");
+            live.wait_for_weights(&[1, 2]);
+            // A write to the second set makes its map durable.
+            live.key_of_set(2);
         }
-        live[..second].iter_mut().for_each(Node::kill);
+        live.iter_mut().for_each(Node::kill);
+        configure(&live[second].data_dir, |config| skip_epochs(config, 4));
+        live[second].serve();
         if is_recovered {
             successor.run_offline("cluster recover --accept-data-loss").is(0, &[]);
         }
@@ -161,7 +165,10 @@ fn a_successor_of_the_first_set_that_has_missed_maps_does_not_follow_the_lost_no
         if !is_recovered {
             live.site.run(&format!("promote --force {}", url(&successor))).is(0, &[]);
         }
-        eventually(|| lists(&successor, 0, &successor));
+        eventually(|| match has_missed_moves {
+            true => successor.health().contains("confirms its map"),
+            false => lists(&successor, 0, &successor),
+        });
         // A node that rightly ignores the other maps shows no event. It would step down in its next round, within a second.
         thread::sleep(Duration::from_secs(2));
         assert_eq!(successor.info("role"), "master");

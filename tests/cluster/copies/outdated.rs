@@ -1,0 +1,73 @@
+//! A node serves with a map that the cluster has changed since, and that it could not learn from its own set.
+//!
+//! Regression: it acknowledged writes for slots that another set owned, and those writes were lost.
+
+use super::*;
+
+#[test]
+fn a_promoted_replica_takes_no_write_for_slots_that_have_moved() {
+    for set in [1, 0] {
+        let mut live = Live::with(Security::Keys);
+        let [original, other] = live.sets.get_disjoint_mut([set, 1 - set]).unwrap();
+        let keys = (0..100).map(|n| format!("key{n}"));
+        let is_own = |key: &String| original.say(&format!("SET {key} live")) == "+OK";
+        let keys = Vec::from_iter(keys.filter(is_own));
+        let mut replica = live.site.start("replica", &["--replica-of", &url(original)]);
+        eventually(|| has(&replica, keys.last().unwrap(), "live"));
+        replica.kill();
+        assert_eq!(post(original, &format!("/cluster/sets/{}?weight=3", 2 - set), "").status, 200);
+        eventually(|| [&*original, other].iter().all(|node| map(node)["sets"][set]["slots"] == 4096));
+        let moved = keys.iter().find(|key| other.say(&format!("SET {key} moved")) == "+OK").unwrap();
+        original.kill();
+
+        replica.serve();
+        live.site.run(&format!("promote --force {}", url(&replica))).is(0, &[]);
+        assert!(replica.say(&format!("SET {moved} lost")).starts_with('-'));
+        let expected = if put(&replica, moved, "early") < 300 { "early" } else { "moved" };
+        if set == 0 {
+            other.set_flags(&["--join", &url(&replica)]).restart();
+        }
+        eventually(|| replica.is_ready() && map(&replica)["sets"][set]["slots"] == 4096);
+        eventually(|| lists(other, set, &replica));
+        assert!(has(other, moved, expected));
+    }
+}
+
+#[test]
+fn a_forgotten_set_takes_no_write_while_the_first_set_is_down() {
+    for size in [1, 3] {
+        let mut live = Cluster::of(&[1, size, 1], &[]);
+        let (key, third) = (live.key_of_set(2), size + 1);
+        live[1..third].iter_mut().for_each(Node::kill);
+        eventually(|| live[0].run("cluster forget 2 --accept-data-loss").code == Some(0));
+        eventually(|| map(&live[third])["sets"][2].is_null());
+        live[0].kill();
+
+        live[1..third].iter_mut().for_each(Node::spawn);
+        live[1..third].iter_mut().for_each(|node| node.wait_serving());
+        eventually(|| {
+            let write = live[1].request("PUT", &key_target(&key), b"lost");
+            assert_eq!(write.status, 503);
+            write.text().contains("confirms its map")
+        });
+        live[0].serve();
+        eventually(|| map(&live[1])["sets"][2].is_null());
+    }
+}
+
+#[test]
+fn a_single_successor_of_the_first_set_drops_the_lost_members_from_the_map() {
+    let mut live = Cluster::of(&[3, 1], &[]);
+    let key = live.key_of_set(1);
+    live[..3].iter_mut().for_each(Node::kill);
+    live[0].run_offline("cluster recover --accept-data-loss").is(0, &[]);
+    live[0].peers.clear();
+    live[0].set_flags(&[]).serve();
+    eventually(|| map(&live[3])["sets"][0]["nodes"].as_array().unwrap().len() == 1);
+    eventually(|| put(&live[3], &key, "later") < 300);
+
+    // The map would otherwise make the lost member look like the original of a copy.
+    live[1].serve();
+    live[0].restart();
+    eventually(|| has(&live[3], &key, "later"));
+}
