@@ -1,15 +1,14 @@
-//! Decides when a node that began from a copy may trust its map again, or must fence its set.
+//! Decides when a node that distrusts its map may trust it again, or must fence its set.
 //!
-//! Slots may have moved since the copy was made. The node cannot know at startup whether its peers have a current map, or are
-//! copies too. So it serves no key until one of these happens:
+//! Such a node began from a copy, or has found that other sets own its slots. It cannot know whether its peers have a current map.
+//! So it serves no key until one of these happens:
 //!
 //! | the node | then |
 //! |---|---|
 //! | leads | it fences the whole set, until the cluster confirms the map (`driver`) |
 //! | has caught up with a primary | its log has a current map, or that fence: a primary has no status before it wrote it |
 //!
-//! So does a node that finds its slots in the hands of other sets. A member whose set may have been replaced waits in the same way,
-//! but if it leads, it asks the other sets again, and needs no fence.
+//! A member whose set may have been replaced waits in the same way. If it leads, it asks the other sets again, and needs no fence.
 
 use emberkeep_client::Address;
 use futures_util::future::join_all;
@@ -45,9 +44,11 @@ impl Cluster {
                 node.wait_for(node.topology().store_claim()?).await?;
                 node.wait_for(node.topology().set_fenced(true)?).await?;
             }
-        } else if !self.has_caught_up(target).await {
+        } else if !self.has_caught_up(target).await || self.leads() {
+            // The new run of a promotion would count as having caught up.
             return Ok(());
         }
+        *target = None;
         node.topology().trust_map();
         // If this fails, the next startup distrusts the map again.
         run_blocking(move || node.topology().settle_origin()).await

@@ -94,6 +94,8 @@ pub(super) struct Memory {
     round_at: Option<Instant>,
     /// No other node serves the first set.
     has_no_rival: bool,
+    /// The nodes that the map has listed for the first set until then. This node removes them from the map when it lists itself.
+    possible_rivals: Vec<Advertised>,
     /// The last error in the log, so that it is not repeated.
     told: String,
     taking: Option<JoinHandle<()>>,
@@ -317,6 +319,8 @@ impl Cluster {
             self.node.topology().note_report();
             self.end_takeover().await;
             self.confirm_map().await?;
+            // The search before this report may have found the previous map outdated.
+            self.node.topology().trust_map();
         }
         let Some(placement) = self.node.placement().filter(|_| !self.node.topology().is_fenced()) else {
             return Ok(());
@@ -363,7 +367,10 @@ impl Cluster {
         // An old map may lack whole sets, so a restored one waits in any case.
         let is_confirmed = is_fenced && has_waited && all_reported;
         if is_confirmed || !memory.has_no_rival && begins_round {
-            self.fence_if_refused(self.check_own_nodes(&placement.map).await).await?;
+            let listed = placement.map.nodes(FIRST);
+            memory.possible_rivals.retain(|node| !listed.contains(node));
+            memory.possible_rivals.extend_from_slice(listed);
+            self.fence_if_refused(self.check_own_nodes(&memory.possible_rivals).await).await?;
             // A silent set may be reporting to a rival that has missed this check.
             memory.has_no_rival = all_reported;
         }
@@ -374,7 +381,7 @@ impl Cluster {
         if is_fenced || !has_waited && !sets().all(is_heard) {
             return Ok(());
         }
-        if begins_round {
+        if begins_round && memory.has_no_rival {
             self.drop_lost_members(&placement.map).await?;
         }
         self.rebalance(&mut memory.rebalance).await

@@ -178,6 +178,12 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
         if publish_at <= Instant::now() {
             publish_at = Instant::now() + PUBLISH_EVERY;
             let Some((own, others)) = cluster.nodes() else { continue };
+            let Some(own) = own else {
+                // An empty message only finds out whether a node answers.
+                (gossip, *cluster.hints.heard.lock()) = (None, Heard::default());
+                others.into_iter().for_each(|other| cluster.send_gossip(other, Vec::new()));
+                continue;
+            };
             let stats = cluster.node.stats();
             let before = std::mem::replace(&mut reads, stats.hits + stats.misses);
             let hint = Hint {
@@ -203,15 +209,7 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
             gossip.tick();
             while let Some((to, message)) = gossip.out.to_send() {
                 if let Ok(to) = to.at.parse() {
-                    let cluster = cluster.clone();
-                    tokio::spawn(async move {
-                        let sent =
-                            cluster.transport.call(&to, None, GOSSIP, message.to_vec(), DELIVERY_MAX).await;
-                        // The gossip reports only nodes as down that it has met.
-                        if sent.is_err() && cluster.hints.is_up(&to).is_none() {
-                            cluster.node.avoid(&to);
-                        }
-                    });
+                    cluster.send_gossip(to, message.to_vec());
                 }
             }
         }
@@ -219,20 +217,32 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
 }
 
 impl Cluster {
-    /// The address of this node, and those of all others in the cluster. `None`: it is alone or a read replica, or
-    /// does not know them yet.
-    pub(super) fn nodes(&self) -> Option<(Address, Vec<Address>)> {
+    fn send_gossip(self: &Arc<Self>, to: Address, message: Vec<u8>) {
+        let cluster = self.clone();
+        tokio::spawn(async move {
+            let sent = cluster.transport.call(&to, None, GOSSIP, message, DELIVERY_MAX).await;
+            // The gossip reports only nodes as down that it has met.
+            if sent.is_err() && cluster.hints.is_up(&to).is_none() {
+                cluster.node.avoid(&to);
+            }
+        });
+    }
+
+    /// The address of this node, and those of all others in the cluster. `None`: it is alone, or does not know them yet. A read
+    /// replica has no address in the map. With that of its primary, it would get the primary declared dead.
+    pub(super) fn nodes(&self) -> Option<(Option<Address>, Vec<Address>)> {
         let (set, placement) = (self.node.replica_set(), self.node.placement());
         let sets = || placement.iter().flat_map(|placement| &placement.map.sets);
+        let is_listed = set.members.contains_key(&set.own) || self.leads();
         let own = set.members.get(&set.own).map(|own| own.http.clone()).or_else(|| {
-            // A set of one node. Its read replica would speak in the name of the primary, and get it declared dead.
-            let own = placement.as_ref().filter(|_| self.leads())?.own;
+            let own = placement.as_ref()?.own;
+            // A set of one node.
             sets().find(|(number, _)| **number == own)?.1.nodes.first().map(|own| own.http.clone())
         })?;
         let all = set.members.into_values().chain(sets().flat_map(|(_, set)| set.nodes.clone()));
         let others: BTreeMap<String, Address> =
             all.filter(|node| node.http != own).map(|node| (node.http.to_string(), node.http)).collect();
-        (!others.is_empty()).then(|| (own, others.into_values().collect()))
+        (!others.is_empty()).then(|| (is_listed.then_some(own), others.into_values().collect()))
     }
 }
 

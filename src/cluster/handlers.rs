@@ -393,7 +393,7 @@ impl Cluster {
         let placement = self.placement()?;
         if self.node.topology().is_fenced() {
             self.lost.lock().insert(number);
-            let what = "the restored first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
+            let what = "the first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
             return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
         }
         // Entries may be left here from the time before these slots moved away.
@@ -442,7 +442,7 @@ impl Cluster {
         if self.node.topology().is_fenced() {
             return Err(Error::new(
                 Code::Behind,
-                "the first set was restored, and waits until all sets have reported",
+                "the first set may have an outdated map, and waits until all sets have reported",
             ));
         }
         let takes_over = reporter.is_some_and(|reporter| reporter.takes_over);

@@ -8,7 +8,7 @@
 //! | `sets` | sends requests to the primary of another set |
 //! | `visitor`, `handlers` | decodes and answers these requests |
 //! | `rivals` | refuses to replace a set that still answers, and stops one that was replaced |
-//! | `copies` | decides when a node that began from a copy may trust its map |
+//! | `copies` | decides when a copy, or a node that has missed a move, may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
 //! | `rebalance`, `setbacks` | plans moves, retries them, and reports what keeps them from ending |
 //! | `slot_import`, `room` | takes over the slots of a move, if they fit |

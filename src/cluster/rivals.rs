@@ -121,10 +121,10 @@ impl Cluster {
     /// `Fork` if it replaces a set which still answers: it comes from a copy.
     pub(super) async fn accept_map(&self, map: &mut Map) -> Result<()> {
         let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
-        // A copy has only the addresses of its backup.
+        // The map of a fenced node is outdated, and so may be its own address in it.
         let is_successor = self.node.topology().is_taking_over() && !self.node.topology().is_fenced();
         let takes_over_first = own.own == FIRST && self.members.is_none() && is_successor;
-        if takes_over_first && self.check_own_nodes(map).await.is_ok() {
+        if takes_over_first && self.check_own_nodes(map.nodes(FIRST)).await.is_ok() {
             // Otherwise this node would be refused as its own rival, or send the other sets to those that it has replaced.
             map.report(FIRST, own.map.nodes(FIRST).to_vec());
         }
@@ -155,9 +155,9 @@ impl Cluster {
 
     /// No other set checks the addresses of the first one, so a promoted replica checks them itself. A member needs no check:
     /// its set has elected it.
-    pub(super) async fn check_own_nodes(&self, map: &Map) -> Result<()> {
+    pub(super) async fn check_own_nodes(&self, listed: &[Advertised]) -> Result<()> {
         let own = self.own_nodes().unwrap_or_default();
-        let others = map.nodes(FIRST).iter().filter(|node| own.iter().all(|own| own.http != node.http));
+        let others = listed.iter().filter(|node| own.iter().all(|own| own.http != node.http));
         let others: Vec<_> = others.map(|node| &node.http).collect();
         if self.members.is_some() || others.is_empty() {
             return Ok(());

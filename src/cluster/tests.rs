@@ -274,8 +274,8 @@ async fn a_read_replica_does_not_gossip_in_the_name_of_its_primary() {
     let world = World::new(1, None, &[0; 3]);
     start_in_order(&world, 2).await.unwrap();
     let (second, _) = world.running(1).unwrap();
-    assert!(second.nodes().is_some());
+    assert!(second.nodes().unwrap().0.is_some());
     second.node.engine().demote().unwrap();
-    assert_eq!(second.nodes(), None);
+    assert_eq!(second.nodes().unwrap().0, None);
     (0..2).for_each(|at| drop(world.state().machines[at].running.take()));
 }

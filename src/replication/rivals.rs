@@ -31,6 +31,8 @@ pub(super) async fn judge(
     key: Option<&PeerKey>,
     outcome: HandOver,
 ) -> TakeOverAnswer {
+    // First, so that the answers of the other nodes are fresh.
+    check_map(node, key).await;
     let (sources, listed) = (node.topology().sources(), third_nodes(node, followed.address()));
     // Every election raises the term, so no replica set has written data of term 0.
     let was_pair = node.stats().appended.term() == 0 && listed.is_empty();
@@ -51,11 +53,10 @@ pub(super) async fn judge(
     // A node that has not answered the handover may still run, and reject this node or take writes that this node lacks.
     let ask_followed =
         (outcome == HandOver::NoAnswer).then(|| timeout(ANSWERS_WITHIN, ask(node, followed, Kind::Followed)));
-    let (of_sources, of_siblings, of_followed, ()) = tokio::join!(
+    let (of_sources, of_siblings, of_followed) = tokio::join!(
         ask_all(node, &nodes, Kind::Source, key),
         ask_all(node, &siblings, Kind::Sibling, key),
         OptionFuture::from(ask_followed),
-        check_map(node, key),
     );
     let answers =
         Vec::from_iter(of_sources.into_iter().chain(of_siblings).chain(of_followed.and_then(Result::ok)));

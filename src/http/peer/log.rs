@@ -76,7 +76,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     if distrusts_map && status.is_primary() {
         return Err(Error::new(
             Code::Recovering,
-            "this primary began from a copy, and has not fenced its set yet",
+            "this primary distrusts its map, and has not fenced its set yet",
         )
         .into());
     }

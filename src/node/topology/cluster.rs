@@ -523,8 +523,10 @@ impl Topology {
                     let mut gained = placement.owned();
                     gained.remove(&before);
                     if document.is_fenced && !gained.is_empty() {
-                        let what = "slots have moved to this set since its copy was made, so their keys may be missing";
-                        tracing::warn!("{what}: a backup of the whole cluster has the older ones, slots={gained}");
+                        let what = "this set has missed a move of slots to it, so their keys may be missing";
+                        tracing::warn!(
+                            "{what}: a backup of the whole cluster has the older ones, slots={gained}"
+                        );
                     }
                     is_new
                 }

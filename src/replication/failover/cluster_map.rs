@@ -54,6 +54,7 @@ pub(crate) async fn successor_in_maps(
 
 /// Makes a read replica distrust its map before its promotion, if it has missed a move of its slots.
 pub(in crate::replication) async fn check_map(node: &Node, key: Option<&PeerKey>) {
+    // The promotion is about to give it this claim.
     search(node, Some(Claim::Firm), None, key, MAPS_WITHIN, |_| false).await.ok();
 }
 
@@ -66,7 +67,7 @@ async fn search(
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Replaced>> {
     let Some(own) = node.placement() else { return Ok(None) };
-    let may_be_replaced = claim != Some(Claim::Firm);
+    let obeys_maps = claim != Some(Claim::Firm);
     let others = own.map.sets.iter().filter(|(number, _)| **number != own.own).take(SETS_ASKED_MAX);
     let others = others.flat_map(|(number, set)| set.nodes.iter().map(|node| (*number, node.http.clone())));
     let asked = Vec::from_iter(others.chain(join.map(|at| (FIRST, at.clone()))));
@@ -92,7 +93,7 @@ async fn search(
         let Some(its) = view.placement.as_ref().filter(|its| its.map.cluster == own.map.cluster) else {
             continue;
         };
-        if may_be_replaced && let Some(replaced) = asker.judge(its, &view, &is_harmless).await {
+        if obeys_maps && let Some(replaced) = asker.judge(its, &view, &is_harmless).await {
             return Ok(Some(replaced));
         }
         node.topology().distrust_if_outdated(&its.map);
@@ -100,7 +101,7 @@ async fn search(
             break;
         }
     }
-    match silence.filter(|_| may_be_replaced && !has_asked_first) {
+    match silence.filter(|_| obeys_maps && !has_asked_first) {
         Some(why) => Err(Error::new(Code::Behind, format!("the first set does not answer: {why}"))),
         None => Ok(None),
     }

@@ -56,6 +56,21 @@ fn a_forgotten_set_takes_no_write_while_the_first_set_is_down() {
 }
 
 #[test]
+fn a_recovered_first_set_is_fenced_when_its_old_members_answer_again() {
+    let mut live = Cluster::of(&[3, 1], &[]);
+    let key = live.key_of_set(1);
+    live[0].kill();
+    live[1..].iter().for_each(|node| node.signal("STOP"));
+    let mut recovered = live.site.node(&live[0].data_dir, &[]);
+    recovered.run_offline("cluster recover --accept-data-loss").is(0, &[]);
+    let advertise = format!("--advertise={}", url(&recovered));
+    recovered.set_flags(&[&advertise]).serve();
+    eventually(|| lists(&recovered, 0, &recovered));
+    live[1..].iter().for_each(|node| node.signal("CONT"));
+    eventually(|| recovered.health().contains(REFUSED) && put(&recovered, &key, "lost") == 503);
+}
+
+#[test]
 fn a_single_successor_of_the_first_set_drops_the_lost_members_from_the_map() {
     let mut live = Cluster::of(&[3, 1], &[]);
     let key = live.key_of_set(1);

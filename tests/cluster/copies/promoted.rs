@@ -211,6 +211,15 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
 }
 
 #[test]
+fn a_read_replica_notices_that_another_set_is_down() {
+    let mut live = Live::start();
+    let replica = live.site.start("replica", &["--replica-of", &url(&live.sets[0])]);
+    eventually(|| has(&replica, &live.keys[0], "live"));
+    live.sets[1].kill();
+    eventually(|| replica.say("CLUSTER NODES").contains("fail"));
+}
+
+#[test]
 fn a_read_replica_in_a_cluster_names_no_successor_because_the_map_decides() {
     let Live { sets: [_first, second], keys, site } = Live::start();
     let replica = site.start("replica", &["--replica-of", &url(&second)]);
