@@ -110,6 +110,10 @@ impl HealthMonitor {
         if let Some((_, Status::Fail, why)) = self.topology.cluster_check() {
             state.reads = false;
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
+            // Before the advice to start the silent members, which must stay off.
+            if self.topology.may_be_replaced() {
+                state.findings.rotate_right(1);
+            }
         }
         if self.import_mode.has_stopped_writes() {
             let stopped = Finding::new(Warn, "Writes are stopped for the way back to Redis.");

@@ -83,6 +83,9 @@ fn a_single_successor_of_the_first_set_drops_the_lost_members_from_the_map() {
 
     // The map would otherwise make the lost member look like the original of a copy.
     live[1].serve();
+    eventually(|| live[1].health().contains(REPLACED));
+    let headline = live[1].status()["verdict"]["findings"][0].to_string();
+    assert!(headline.contains(REPLACED), "{headline}");
     live[0].restart();
     eventually(|| has(&live[3], &key, "later"));
 }
