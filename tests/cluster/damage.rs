@@ -40,8 +40,8 @@ fn a_follower_catches_up_although_the_log_and_the_snapshot_of_the_primary_are_da
         let primary = set.primary();
         let (away, third) = ((primary + 1) % 3, (primary + 2) % 3);
         set[away].kill();
-        // More than the ledger keeps.
-        let written = fill(&set, 40, 1 << 20);
+        // Well above the 40 MiB that the ledger keeps until the primary notices the follower's death.
+        let written = fill(&set, 64, 1 << 20);
         if kind == "snap/" {
             assert_eq!(set[primary].request("POST", "/v1/snapshots?wait=true", b"").status, 201);
         }
