@@ -1,16 +1,15 @@
 //! Copies, backups and restores.
 
 mod backups;
-pub mod gate;
 
 use std::fs;
 
 use emberkeep_storage::{Components, Engine, Settings};
 
-use self::gate::Gate;
 use crate::support::{
     Book, Cluster, Node, Site, Writer,
     book::noise,
+    gate::Gate,
     wait::{eventually, wait_for},
 };
 

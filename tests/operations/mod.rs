@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "runs real processes on real files, in real time")]
 
-pub mod copies;
+mod copies;
 mod disks;
 mod matrix;
 mod measure;

@@ -21,15 +21,13 @@ use std::{io::ErrorKind, net::SocketAddr, process::Command, time::Duration};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use super::loading::Load;
-use crate::{
-    operations::copies::gate::Gate,
-    support::{
-        Cluster, Site, budget,
-        ports::free_address,
-        process::Process,
-        wait::{eventually, wait_for},
-        wire::{Client, Value, ValueExt, words},
-    },
+use crate::support::{
+    Cluster, Site, budget,
+    gate::Gate,
+    ports::free_address,
+    process::Process,
+    wait::{eventually, wait_for},
+    wire::{Client, Value, ValueExt, words},
 };
 
 const STANDALONE: &str = "

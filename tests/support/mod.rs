@@ -16,6 +16,7 @@ pub mod damage;
 pub mod disk;
 pub mod endpoint;
 pub mod faults;
+pub mod gate;
 pub mod lan;
 pub mod lanes;
 pub mod load;

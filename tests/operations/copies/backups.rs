@@ -2,8 +2,10 @@
 
 use std::{thread, time::Duration};
 
-use super::{SHORT_LOG, fill, gate::Gate, names_in, operation, overwrite, snapshot, wait_for_finding};
-use crate::support::{Book, Cluster, Node, Security, Site, Writer, process::Process, wait::eventually};
+use super::{SHORT_LOG, fill, names_in, operation, overwrite, snapshot, wait_for_finding};
+use crate::support::{
+    Book, Cluster, Node, Security, Site, Writer, gate::Gate, process::Process, wait::eventually,
+};
 
 /// A lease that is not renewed has ended after this time.
 const BEYOND_A_LEASE: Duration = Duration::from_secs(21);
