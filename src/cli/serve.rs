@@ -454,7 +454,7 @@ async fn serve(
     let (why, restarts) = tokio::select! {
         signal = signals.next() => (signal, false),
         _ = stop_requests.changed() => ("SHUTDOWN", false),
-        () = node.topology().until_restart_is_requested() => ("this member restarts after a recovery", true),
+        () = node.topology().until_restart_is_requested() => ("this node restarts in a new role", true),
         _ = node.halted(settings.halt_grace) => match node.must_heal() {
             true => ("this member restarts to heal", true),
             false => ("the log has stopped", false),

@@ -192,6 +192,8 @@ impl Cluster {
     pub(super) async fn adopt_map(&self, common: ClusterMetadata) -> Result<()> {
         // With that map, a replaced set could no longer find out.
         if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
+            // Only a search finds the successor that a single node can follow.
+            self.step_down_if_known_replaced(None).await?;
             return Err(self.step_down(Replaced::InPlace).await);
         }
         if !common.key_rules.is_empty() {

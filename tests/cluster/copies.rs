@@ -29,6 +29,7 @@ use crate::{
         Cluster, Node, ReplyExt, Run, Security, Site, budget,
         client::Reply,
         endpoint::{JSON, ONE, key_target},
+        gate::Gate,
         ports::free_address,
         wait::eventually,
     },
@@ -154,6 +155,23 @@ fn replace_and_kill(live: &mut Live, set: usize) -> Node {
     }
     successor.kill();
     successor
+}
+
+/// Replaces the second set by a restored copy, which takes the write `later`. Both end up killed.
+fn replace_by_copy(live: &mut Cluster, key: &str) -> Node {
+    let mut copy = live.site.node(restore(&live[1], ""), &[]);
+    live[1..].iter_mut().for_each(Node::kill);
+    attach(&mut copy);
+    eventually(|| put(&live[0], key, "later") < 300);
+    copy.kill();
+    copy
+}
+
+/// Recovers a stopped member, and starts it as a single node at its old address.
+fn recover_alone(member: &mut Node) {
+    member.run_offline("cluster recover --accept-data-loss").is(0, &[]);
+    member.peers.clear();
+    member.set_flags(&[]).serve();
 }
 
 /// Starts a single node, which must follow the listed `successor` from its first request.

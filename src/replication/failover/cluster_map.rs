@@ -160,8 +160,9 @@ fn listed_in_place(own: &Placement, other: &Placement) -> Vec<Address> {
     if has_changed && is_later { listed } else { Vec::new() }
 }
 
-/// The address that this primary reports, as seen by a node that it reaches from `host`.
+/// The address that a report lists for this node, as seen by a node that it reaches from `host`.
 fn own_address(node: &Node, host: &str) -> Option<Address> {
-    let member = node.replica_set().nodes().first().map(|primary| primary.http.clone());
+    let set = node.replica_set();
+    let member = set.members.get(&set.own).map(|own| own.http.clone());
     member.or_else(|| Address::named(&node.names().http, host).ok())
 }

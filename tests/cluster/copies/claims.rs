@@ -10,16 +10,6 @@ fn start(size: usize, format: u8) -> (Cluster, String) {
     (live, key)
 }
 
-/// Replaces the second set by a restored copy, which takes the write `later`. Both end up killed.
-fn replace_by_copy(live: &mut Cluster, key: &str) -> Node {
-    let mut copy = live.site.node(restore(&live[1], ""), &[]);
-    live[1..].iter_mut().for_each(Node::kill);
-    attach(&mut copy);
-    eventually(|| put(&live[0], key, "later") < 300);
-    copy.kill();
-    copy
-}
-
 /// Starts copies while the first set is down, and kills them once they have stored their fence.
 fn start_and_kill(copies: &mut [Node], key: &str) {
     copies.iter_mut().for_each(Node::spawn);

@@ -75,9 +75,7 @@ fn a_single_successor_of_the_first_set_drops_the_lost_members_from_the_map() {
     let mut live = Cluster::of(&[3, 1], &[]);
     let key = live.key_of_set(1);
     live[..3].iter_mut().for_each(Node::kill);
-    live[0].run_offline("cluster recover --accept-data-loss").is(0, &[]);
-    live[0].peers.clear();
-    live[0].set_flags(&[]).serve();
+    recover_alone(&mut live[0]);
     eventually(|| map(&live[3])["sets"][0]["nodes"].as_array().unwrap().len() == 1);
     eventually(|| put(&live[3], &key, "later") < 300);
 

@@ -42,6 +42,45 @@ fn an_original_without_replicas_follows_the_restored_copy_that_has_replaced_it()
 }
 
 #[test]
+fn an_original_follows_its_successor_if_only_its_report_reaches_the_first_set() {
+    budget::reserve(3);
+    let (mut live, gate) = (Cluster::plan(&Site::new(), &[1, 1], &["--format-version=4"]), Gate::default());
+    let first = gate.before(&live[0]);
+    live[0].flags.push(format!("--advertise={first}"));
+    live[1].set_flags(&["--join", &first]);
+    let mut live = live.start();
+    let key = live.key_of_set(2);
+    let mut copy = replace_by_copy(&mut live, &key);
+    // One search during the startup, and one before the first report.
+    gate.lose_next(2, "GET /v1/log/status?backup");
+    live[1].set_flags(&[]).serve();
+    live[1].says(&format!("its successor is {}", url(&copy)));
+    copy.serve();
+    eventually(|| live[1].info("role") == "slave" && has(&live[1], &key, "later"));
+}
+
+/// Regression: a member took the address with the lowest id for its own.
+#[test]
+fn a_member_finds_a_successor_at_the_address_of_another_member() {
+    let mut live = Cluster::of(&[3, 1], &[]);
+    live[..3].iter_mut().for_each(Node::kill);
+    let role = |node: &Node| serde_json::from_slice::<Value>(&fs::read(node.data_dir.join("ROLE")).unwrap());
+    let successor =
+        (0..3).min_by_key(|n| role(&live[*n]).unwrap()["membership"]["id"].as_u64().unwrap()).unwrap();
+    let member = (successor + 1) % 3;
+    recover_alone(&mut live[successor]);
+    eventually(|| map(&live[3])["sets"][0]["nodes"].as_array().unwrap().len() == 1);
+    live[successor].kill();
+
+    // The answer must arrive after the member has loaded the addresses of its set.
+    live[3].signal("STOP");
+    live[member].serve();
+    live[member].wait_status("its set", |status| status["nodes"][2].is_object());
+    live[3].signal("CONT");
+    eventually(|| live[member].health().contains(REPLACED));
+}
+
+#[test]
 fn a_successor_that_was_given_up_follows_the_original() {
     for set in [1, 0] {
         let mut live = Live::start();
