@@ -60,7 +60,10 @@ use crate::{
     manifest::{read_generation, write_generation},
     random::{Random, os_seed},
     vfs::{DirEntry, File, Mapped, OpenMode, Vfs},
-    wal::{blocks::Blocks, segment::Spare},
+    wal::{
+        blocks::Blocks,
+        segment::{Spare, rename_spare},
+    },
 };
 
 /// The number of files that the ledger of a member allocates. The disk budget of the engine counts with as many.
@@ -388,9 +391,7 @@ impl Ledger {
             .and_then(|()| file.sync_data())
             .and_then(|()| match &begun {
                 // Only now: a file with the name of a segment always begins with a whole record.
-                Some(spare) => self
-                    .vfs
-                    .rename(&spare.path, &self.path(at.segment))
+                Some(spare) => rename_spare(&*self.vfs, &spare.path, &self.path(at.segment))
                     .and_then(|()| self.vfs.sync_dir(&self.dir)),
                 None => Ok(()),
             })

@@ -1,5 +1,7 @@
 //! Room includes the disk: the log, the snapshots and the tier of one node, and the disks of its followers.
 
+mod directories;
+
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},

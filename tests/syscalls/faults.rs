@@ -79,16 +79,17 @@ impl Kind {
         drop(tracer);
         let met = !injected(server).is_empty();
         let said = &run.out;
+        let is_retried = (fault.call, fault.error, fault.and_later) == ("rename", "ENOSPC", false);
         assert!(!said.contains("panicked"), "{said}");
         match run.code {
             Some(0) => {
                 assert!(!load.halted, "a stopped log must show in the exit code: {said}");
-                // A failure of the log itself is final: nothing is tried again.
-                let final_for_the_log = met && self.thread == COMMITTER.thread;
+                // A failure of the log itself is final. Only a rename that lacks room is tried once more.
+                let final_for_the_log = met && self.thread == COMMITTER.thread && !is_retried;
                 assert!(!final_for_the_log, "it continued after a failure of the log: {said}");
             }
             Some(7) => {
-                assert!(met, "{said}");
+                assert!(met && !is_retried, "{said}");
                 run.is(7, &[place_of_error(fault.error), "check the disk", "start again"]);
             }
             code => panic!("an exit code that is not documented: {code:?}\n{said}"),
@@ -127,6 +128,8 @@ fn sampled_steps_of_a_rotation_may_fail() {
         COMMITTER.sweep(call, &["EIO"], 2);
     }
     COMMITTER.sweep("rename", &["ENOSPC"], 2);
+    let lasting = Fault { call: "rename", error: "ENOSPC", n: 1, and_later: true };
+    assert!(COMMITTER.run(&mut Node::new(&[]), lasting));
 }
 
 #[test]

@@ -122,7 +122,7 @@ pub trait File: Send + Sync + fmt::Debug {
         SYNC_STEP_MAX
     }
     /// Reserves blocks for the first `len` bytes and extends the file to it. False if this file system cannot reserve:
-    /// then only the length has changed.
+    /// then only the length has changed. It may also reserve a little room behind the end, which `set_len` releases.
     fn allocate(&self, len: u64) -> io::Result<bool>;
     /// As [`allocate`](Self::allocate), for these bytes only. XFS and ZFS want free space for all bytes of a request, even for those
     /// that have blocks.

@@ -204,7 +204,10 @@ impl File for OsFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<bool> {
-        self.allocate_range(0..len)
+        let is_reserved = self.allocate_range(0..len)?;
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        linux::reserve_room_for_a_name(&self.0, len)?;
+        Ok(is_reserved)
     }
 
     fn allocate_range(&self, range: Range<u64>) -> io::Result<bool> {

@@ -29,7 +29,7 @@ use crate::{
     vfs::{File, OpenMode, Vfs, read_exact_at, remove_if_there, write_all_at},
     wal::{
         recover::Found,
-        segment::{Spare, write_zeros},
+        segment::{Spare, rename_spare, write_zeros},
     },
 };
 
@@ -158,7 +158,7 @@ fn take_set_aside(vfs: &dyn Vfs, dir: &Path, len: u64) -> io::Result<Option<Spar
     let used = file_name::used(&from);
     if used != from {
         // A file named as a spare must be all zeros, even if the power fails during the next steps.
-        vfs.rename(&from, &used)?;
+        rename_spare(vfs, &from, &used)?;
         vfs.sync_dir(dir)?;
     }
     let file = vfs.open(&used, OpenMode::ReadWrite)?;

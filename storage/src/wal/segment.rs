@@ -121,6 +121,21 @@ fn write_past_cache(file: &dyn File, mut offset: u64, mut buf: &[u8]) -> io::Res
     Ok(())
 }
 
+/// Renames a prepared file. Its directory may need another block for the name. On a full disk that block comes from the room
+/// that [`File::allocate`] has left behind the end of the file.
+pub(crate) fn rename_spare(vfs: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {
+    match vfs.rename(from, to) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+            let file = vfs.open(from, OpenMode::ReadWrite)?;
+            file.set_len(file.len()?)?;
+            // On ext4, released blocks are free only after a commit of the journal, which this sync forces.
+            vfs.sync_dir(from.parent().expect("a spare is in a directory"))?;
+            vfs.rename(from, to)
+        }
+        outcome => outcome,
+    }
+}
+
 /// Turns a used file into a spare. It is overwritten in place, so that its space is never released.
 /// If the power fails before the rename, it is still a used file.
 pub(crate) fn renew(vfs: &dyn Vfs, used: &Path, capacity: u64, in_haste: Haste<'_>) -> Result<Spare> {
@@ -128,7 +143,7 @@ pub(crate) fn renew(vfs: &dyn Vfs, used: &Path, capacity: u64, in_haste: Haste<'
     let renew = || {
         let file = vfs.open(used, OpenMode::ReadWrite)?;
         fill_with_zeros(&*file, capacity, true, in_haste)?;
-        vfs.rename(used, &path)?;
+        rename_spare(vfs, used, &path)?;
         Ok(file)
     };
     let file =
@@ -148,7 +163,7 @@ pub(crate) fn activate(
     let activate = || {
         write_all_at(&*spare.file, 0, &mut [IoSlice::new(&header.encode())])?;
         spare.file.sync_data()?;
-        vfs.rename(&spare.path, &path)?;
+        rename_spare(vfs, &spare.path, &path)?;
         vfs.sync_dir(&data_dir.join(WAL_DIR))
     };
     activate()

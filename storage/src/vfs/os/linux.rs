@@ -4,16 +4,18 @@ use std::{fs, io, ops::Range, os::unix::fs::FileExt};
 
 use memmap2::{Advice, Mmap, MmapOptions};
 use rustix::{
-    fs::{FallocateFlags, OFlags, fcntl_getfl, fcntl_setfl},
-    io::Errno,
+    fs::{FallocateFlags, FsWord, OFlags, fcntl_getfl, fcntl_setfl},
+    io::{Errno, retry_on_intr},
 };
 
-use super::portable;
+use super::{UNSUPPORTED, portable};
 use crate::vfs::{DIRECT_ALIGN, Mapped};
 
 /// How much of a mapping is faulted in by one call. Larger gains nothing and holds the memory map
 /// of the process for longer.
 const POPULATE_WINDOW: usize = 8 << 20;
+/// How `statfs` names XFS.
+const XFS_MAGIC: FsWord = 0x5846_5342;
 
 pub(super) fn write_past_cache(file: &fs::File, offset: u64, buf: &[u8]) -> io::Result<usize> {
     let is_aligned = |n: usize| n.is_multiple_of(DIRECT_ALIGN);
@@ -36,14 +38,22 @@ pub(super) fn bypass_cache(file: &fs::File) -> bool {
 }
 
 pub(super) fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<bool> {
-    loop {
-        match rustix::fs::fallocate(file, FallocateFlags::empty(), range.start, range.end - range.start) {
-            Ok(()) => return Ok(true),
-            Err(Errno::INTR) => {}
-            // Such a file system (NFS, for one) cannot reserve: ENOSPC then comes from a write.
-            Err(Errno::OPNOTSUPP) => return portable::allocate(file, range),
-            Err(e) => return Err(e.into()),
-        }
+    let len = range.end - range.start;
+    match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), range.start, len)) {
+        Ok(()) => Ok(true),
+        // Such a file system (NFS, for one) cannot reserve: ENOSPC then comes from a write.
+        Err(Errno::OPNOTSUPP) => portable::allocate(file, range),
+        Err(e) => Err(e.into()),
+    }
+}
+
+/// Reserves as much behind the end of a file as its directory needs to grow, if the disk has that room.
+pub(super) fn reserve_room_for_a_name(file: &fs::File, end: u64) -> io::Result<()> {
+    // XFS lets a directory grow only if there is room for the worst case.
+    let len = if rustix::fs::fstatfs(file)?.f_type == XFS_MAGIC { 512 << 10 } else { 32 << 10 };
+    match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, end, len)) {
+        Err(e) if [Errno::NOSPC, Errno::DQUOT].contains(&e) || UNSUPPORTED.contains(&e) => Ok(()),
+        outcome => Ok(outcome?),
     }
 }
 

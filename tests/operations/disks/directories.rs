@@ -1,0 +1,63 @@
+//! A log segment gets its name by a rename. On a full disk, its directory cannot grow by the block that this may need.
+
+use std::{fs, io::ErrorKind};
+
+use crate::support::{Node, Site, disk::Disk};
+
+const KEYS: usize = 1200;
+
+/// Long keys make the deletes fill a segment.
+fn key(number: usize) -> String {
+    format!("{number:0>500}")
+}
+
+/// Fills the disk, and then the directory of the log with names.
+fn fill(node: &Node, disk: &Disk) {
+    disk.fill();
+    let link = |n| fs::hard_link(node.data_dir.join("LOCK"), node.data_dir.join(format!("wal/x{n}")));
+    let refused = (0..3000).filter_map(|n| link(n).err()).filter(|e| e.kind() == ErrorKind::StorageFull);
+    assert!(refused.count() > 1000);
+}
+
+fn newest_segment(node: &Node) -> String {
+    let names = fs::read_dir(node.data_dir.join("wal")).unwrap().map(|entry| entry.unwrap().file_name());
+    names.map(|name| name.into_string().unwrap()).filter(|name| name.ends_with(".wal")).max().unwrap()
+}
+
+/// Runs a check on ext4 and on XFS, with a node that has all keys and a full disk.
+fn on_full_disks(check: fn(&mut Node)) {
+    let site = Site::new();
+    for disk in [Disk::mount(&site.path("ext4"), 32), Disk::mount_xfs(&site.path("xfs"), 4096).unwrap()] {
+        let mut node = site.start(disk.data_dir(), &["--segment-size=1MiB"]);
+        let mut client = node.connect();
+        (0..KEYS).for_each(|n| assert_eq!(client.say(&format!("SET {} 1", key(n))).to_string(), "+OK"));
+        fill(&node, &disk);
+        check(&mut node);
+    }
+}
+
+#[test]
+#[ignore = "needs file systems of its own: .ci/run full"]
+fn a_node_starts_although_the_directory_of_its_log_cannot_grow() {
+    on_full_disks(|node| {
+        node.kill();
+        node.serve();
+        assert_eq!(node.say("DBSIZE").to_string(), format!(":{KEYS}"));
+    });
+}
+
+#[test]
+#[ignore = "needs file systems of its own: .ci/run full"]
+fn deletes_begin_a_segment_although_the_directory_of_the_log_cannot_grow() {
+    on_full_disks(|node| {
+        let (mut client, first) = (node.connect(), newest_segment(node));
+        let deletes = |n: &usize| {
+            assert_eq!(client.say(&format!("DEL {}", key(*n))).to_string(), ":1");
+            newest_segment(node) == first
+        };
+        let left = KEYS - 1 - (0..KEYS).take_while(deletes).count();
+        node.kill();
+        node.serve();
+        assert_eq!(node.say("DBSIZE").to_string(), format!(":{left}"));
+    });
+}
