@@ -32,7 +32,6 @@ use crate::{
         replication::{Advertised, show_id},
         role::Claim,
         run_blocking,
-        takeover::Replaced,
         upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
     },
     placement::{FIRST, Map, Placement, Set},
@@ -192,9 +191,7 @@ impl Cluster {
     pub(super) async fn adopt_map(&self, common: ClusterMetadata) -> Result<()> {
         // With that map, a replaced set could no longer find out.
         if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
-            // Only a search finds the successor that a single node can follow.
-            self.step_down_if_known_replaced(None).await?;
-            return Err(self.step_down(Replaced::InPlace).await);
+            return Err(self.step_down(self.successor_in(&common.map)).await);
         }
         if !common.key_rules.is_empty() {
             // A set that was drained, or restored from an older backup, has missed the upgrade of its cluster.

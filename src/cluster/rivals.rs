@@ -55,6 +55,17 @@ impl Cluster {
         }
     }
 
+    /// The successor in a `map` that records a takeover of this set. No node is asked, because this one would take writes meanwhile.
+    pub(super) fn successor_in(&self, map: &Map) -> Replaced {
+        let Some(own) = self.node.placement() else { return Replaced::InPlace };
+        let (known, listed) = (own.map.nodes(own.own), map.nodes(own.own));
+        let is_in_place = listed.iter().any(|node| known.iter().any(|known| known.http == node.http));
+        listed
+            .first()
+            .filter(|_| !is_in_place)
+            .map_or(Replaced::InPlace, |node| Replaced::By(node.http.clone()))
+    }
+
     /// Returns the error that ends the work of this primary: `ReadOnly`, or why it could not step down.
     pub(super) async fn step_down(&self, replaced: Replaced) -> Error {
         let node = self.node.clone();

@@ -14,9 +14,7 @@ pub struct Gate(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    closed_for: String,
-    /// How many more of these requests are lost.
-    losses_left: usize,
+    closed_for: Option<String>,
     was_reached: bool,
 }
 
@@ -39,13 +37,7 @@ impl Gate {
 
     /// From now on, requests that begin with this text are lost.
     pub fn close_for(&self, request: &str) {
-        self.lose_next(usize::MAX, request);
-    }
-
-    /// The next `count` requests that begin with this text are lost.
-    pub fn lose_next(&self, count: usize, request: &str) {
-        *self.0.lock().unwrap() =
-            State { closed_for: request.to_owned(), losses_left: count, was_reached: false };
+        *self.0.lock().unwrap() = State { closed_for: Some(request.to_owned()), was_reached: false };
     }
 
     pub fn wait_until_reached(&self) {
@@ -53,7 +45,7 @@ impl Gate {
     }
 
     pub fn open(&self) {
-        self.0.lock().unwrap().losses_left = 0;
+        self.0.lock().unwrap().closed_for = None;
     }
 
     fn relay(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
@@ -69,8 +61,7 @@ impl Gate {
 
     fn admits(&self, bytes: &[u8]) -> bool {
         let mut state = self.0.lock().unwrap();
-        let is_lost = state.losses_left > 0 && bytes.starts_with(state.closed_for.as_bytes());
-        state.losses_left -= usize::from(is_lost);
+        let is_lost = state.closed_for.as_ref().is_some_and(|request| bytes.starts_with(request.as_bytes()));
         state.was_reached |= is_lost;
         !is_lost
     }

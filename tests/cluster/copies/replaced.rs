@@ -51,8 +51,7 @@ fn an_original_follows_its_successor_if_only_its_report_reaches_the_first_set() 
     let mut live = live.start();
     let key = live.key_of_set(2);
     let mut copy = replace_by_copy(&mut live, &key);
-    // One search during the startup, and one before the first report.
-    gate.lose_next(2, "GET /v1/log/status?backup");
+    gate.close_for("GET /v1/log/status?backup");
     live[1].set_flags(&[]).serve();
     live[1].says(&format!("its successor is {}", url(&copy)));
     copy.serve();
