@@ -54,7 +54,10 @@ impl Spares {
             let is_reserve =
                 file_name::is_spare(&file.name) && file.name != file_name::spare(self.segment_bytes);
             match self.dir.join(&file.name) {
-                path if is_reserve && file.len == self.segment_bytes => self.reserve.push(path),
+                path if is_reserve && file.len == self.segment_bytes => {
+                    self.vfs.reserve_room_for_name(&path);
+                    self.reserve.push(path);
+                }
                 path => self.retire(path, file.len, segments)?,
             }
         }
@@ -108,15 +111,14 @@ impl Spares {
 
     /// Keeps an unneeded file as a spare, or removes it.
     pub fn retire(&mut self, path: PathBuf, len: u64, segments: usize) -> Result<()> {
-        if len == self.segment_bytes && self.ready.len() < SPARES_MAX {
-            self.ready.push(path);
-            return Ok(());
-        }
-        if len == self.segment_bytes && segments + self.len() < self.files_min {
-            self.reserve.push(path);
-            return Ok(());
-        }
-        self.remove(&path)
+        let kept = match len == self.segment_bytes {
+            true if self.ready.len() < SPARES_MAX => &mut self.ready,
+            true if segments + self.len() < self.files_min => &mut self.reserve,
+            _ => return self.remove(&path),
+        };
+        self.vfs.reserve_room_for_name(&path);
+        kept.push(path);
+        Ok(())
     }
 
     fn remove(&self, path: &Path) -> Result<()> {

@@ -59,6 +59,9 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
     /// Renames, replacing `to` if it exists. Atomic; durable after `sync_dir`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Reserves as much behind the end of a file as its directory needs to grow, if it can. [`File::set_len`] releases that room.
+    /// The default does nothing.
+    fn reserve_room_for_name(&self, _path: &Path) {}
     /// Exchanges two names of existing files. Atomic: whatever happens, each file has one of the two
     /// names; durable after `sync_dir`. `Unsupported` if the file system cannot do it, as the
     /// default here.
@@ -122,7 +125,7 @@ pub trait File: Send + Sync + fmt::Debug {
         SYNC_STEP_MAX
     }
     /// Reserves blocks for the first `len` bytes and extends the file to it. False if this file system cannot reserve:
-    /// then only the length has changed. It may also reserve a little room behind the end, which `set_len` releases.
+    /// then only the length has changed.
     fn allocate(&self, len: u64) -> io::Result<bool>;
     /// As [`allocate`](Self::allocate), for these bytes only. XFS and ZFS want free space for all bytes of a request, even for those
     /// that have blocks.

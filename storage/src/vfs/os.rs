@@ -62,6 +62,13 @@ impl Vfs for OsVfs {
         fs::rename(from, to)
     }
 
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    fn reserve_room_for_name(&self, path: &Path) {
+        if let Err(e) = linux::reserve_room_for_name(path) {
+            tracing::debug!(file = %path.display(), error = %e, "no room is reserved for the next name of this file");
+        }
+    }
+
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
         match rustix::fs::renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
             Err(e) if UNSUPPORTED.contains(&e) => Err(io::ErrorKind::Unsupported.into()),
@@ -204,10 +211,7 @@ impl File for OsFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<bool> {
-        let is_reserved = self.allocate_range(0..len)?;
-        #[cfg(all(target_os = "linux", not(feature = "portable")))]
-        linux::reserve_room_for_a_name(&self.0, len)?;
-        Ok(is_reserved)
+        self.allocate_range(0..len)
     }
 
     fn allocate_range(&self, range: Range<u64>) -> io::Result<bool> {

@@ -61,7 +61,10 @@ pub(crate) fn create_spare(
         .open(&path, OpenMode::CreateNew)
         .map_err(|e| Error::io(format!("cannot create a log segment file={}", path.display()), e))?;
     match fill_with_zeros(&*file, capacity, is_written, in_haste) {
-        Ok(()) => Ok(Spare { path, file, capacity }),
+        Ok(()) => {
+            vfs.reserve_room_for_name(&path);
+            Ok(Spare { path, file, capacity })
+        }
         Err(e) => {
             if let Err(e) = vfs.remove_file(&path) {
                 tracing::warn!(file = %path.display(), error = %e, "an unfinished log segment stays behind");
@@ -122,7 +125,7 @@ fn write_past_cache(file: &dyn File, mut offset: u64, mut buf: &[u8]) -> io::Res
 }
 
 /// Renames a prepared file. Its directory may need another block for the name. On a full disk that block comes from the room
-/// that [`File::allocate`] has left behind the end of the file.
+/// that [`Vfs::reserve_room_for_name`] has left behind the end of the file.
 pub(crate) fn rename_spare(vfs: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {
     match vfs.rename(from, to) {
         Err(e) if matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
@@ -148,6 +151,7 @@ pub(crate) fn renew(vfs: &dyn Vfs, used: &Path, capacity: u64, in_haste: Haste<'
     };
     let file =
         renew().map_err(|e| Error::io(format!("cannot reuse a log segment file={}", used.display()), e))?;
+    vfs.reserve_room_for_name(&path);
     Ok(Spare { path, file, capacity })
 }
 

@@ -67,6 +67,7 @@ impl Spares {
             } else {
                 let file = config.vfs.open(&path, OpenMode::ReadWrite);
                 let file = file.map_err(|e| failed("open a spare segment", e))?;
+                config.vfs.reserve_room_for_name(&path);
                 ready.push_back(Spare { path, file, capacity: entry.len });
             }
         }

@@ -1,6 +1,6 @@
 //! A log segment gets its name by a rename. On a full disk, its directory cannot grow by the block that this may need.
 
-use std::{fs, io::ErrorKind};
+use std::{fs, io::ErrorKind, os::unix::fs::MetadataExt};
 
 use crate::support::{Node, Site, disk::Disk};
 
@@ -24,32 +24,59 @@ fn newest_segment(node: &Node) -> String {
     names.map(|name| name.into_string().unwrap()).filter(|name| name.ends_with(".wal")).max().unwrap()
 }
 
-/// Runs a check on ext4 and on XFS, with a node that has all keys and a full disk.
-fn on_full_disks(check: fn(&mut Node)) {
+/// Runs a check on ext4 and on XFS, with a node that has all keys.
+fn on_both_file_systems(check: fn(&mut Node, &Disk)) {
     let site = Site::new();
     for disk in [Disk::mount(&site.path("ext4"), 32), Disk::mount_xfs(&site.path("xfs"), 4096).unwrap()] {
         let mut node = site.start(disk.data_dir(), &["--segment-size=1MiB"]);
         let mut client = node.connect();
         (0..KEYS).for_each(|n| assert_eq!(client.say(&format!("SET {} 1", key(n))).to_string(), "+OK"));
-        fill(&node, &disk);
-        check(&mut node);
+        check(&mut node, &disk);
     }
+}
+
+#[track_caller]
+fn starts_on_a_full_disk(node: &mut Node, disk: &Disk, keys: usize) {
+    fill(node, disk);
+    node.serve();
+    assert_eq!(node.say("DBSIZE").to_string(), format!(":{keys}"));
 }
 
 #[test]
 #[ignore = "needs file systems of its own: .ci/run full"]
-fn a_node_starts_although_the_directory_of_its_log_cannot_grow() {
-    on_full_disks(|node| {
+fn a_killed_node_starts_although_the_directory_of_its_log_cannot_grow() {
+    on_both_file_systems(|node, disk| {
         node.kill();
+        starts_on_a_full_disk(node, disk, KEYS);
+    });
+}
+
+#[test]
+#[ignore = "needs file systems of its own: .ci/run full"]
+fn spares_without_room_for_a_name_get_it_at_the_next_startup() {
+    on_both_file_systems(|node, disk| {
+        node.stop();
+        // Now the files are as an earlier release leaves them.
+        for entry in fs::read_dir(node.data_dir.join("wal")).unwrap() {
+            let file = fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
+            file.set_len(file.metadata().unwrap().len()).unwrap();
+        }
         node.serve();
-        assert_eq!(node.say("DBSIZE").to_string(), format!(":{KEYS}"));
+        node.stop();
+        let spares = fs::read_dir(node.data_dir.join("wal")).unwrap().map(|entry| entry.unwrap().path());
+        for spare in spares.filter(|path| path.extension().unwrap() == "spare") {
+            let size = spare.metadata().unwrap();
+            assert!(size.blocks() * 512 >= size.len() + (32 << 10), "{}", spare.display());
+        }
+        starts_on_a_full_disk(node, disk, KEYS);
     });
 }
 
 #[test]
 #[ignore = "needs file systems of its own: .ci/run full"]
 fn deletes_begin_a_segment_although_the_directory_of_the_log_cannot_grow() {
-    on_full_disks(|node| {
+    on_both_file_systems(|node, disk| {
+        fill(node, disk);
         let (mut client, first) = (node.connect(), newest_segment(node));
         let deletes = |n: &usize| {
             assert_eq!(client.say(&format!("DEL {}", key(*n))).to_string(), ":1");
@@ -57,7 +84,6 @@ fn deletes_begin_a_segment_although_the_directory_of_the_log_cannot_grow() {
         };
         let left = KEYS - 1 - (0..KEYS).take_while(deletes).count();
         node.kill();
-        node.serve();
-        assert_eq!(node.say("DBSIZE").to_string(), format!(":{left}"));
+        starts_on_a_full_disk(node, disk, left);
     });
 }

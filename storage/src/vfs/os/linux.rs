@@ -1,6 +1,6 @@
 //! File operations that need system calls of Linux. Where a kernel or file system lacks one, `portable` takes over.
 
-use std::{fs, io, ops::Range, os::unix::fs::FileExt};
+use std::{fs, io, ops::Range, os::unix::fs::FileExt, path::Path};
 
 use memmap2::{Advice, Mmap, MmapOptions};
 use rustix::{
@@ -8,7 +8,7 @@ use rustix::{
     io::{Errno, retry_on_intr},
 };
 
-use super::{UNSUPPORTED, portable};
+use super::portable;
 use crate::vfs::{DIRECT_ALIGN, Mapped};
 
 /// How much of a mapping is faulted in by one call. Larger gains nothing and holds the memory map
@@ -47,14 +47,12 @@ pub(super) fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<bool> {
     }
 }
 
-/// Reserves as much behind the end of a file as its directory needs to grow, if the disk has that room.
-pub(super) fn reserve_room_for_a_name(file: &fs::File, end: u64) -> io::Result<()> {
+pub(super) fn reserve_room_for_name(path: &Path) -> io::Result<()> {
+    let file = fs::File::options().write(true).open(path)?;
     // XFS lets a directory grow only if there is room for the worst case.
-    let len = if rustix::fs::fstatfs(file)?.f_type == XFS_MAGIC { 512 << 10 } else { 32 << 10 };
-    match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, end, len)) {
-        Err(e) if [Errno::NOSPC, Errno::DQUOT].contains(&e) || UNSUPPORTED.contains(&e) => Ok(()),
-        outcome => Ok(outcome?),
-    }
+    let len = if rustix::fs::fstatfs(&file)?.f_type == XFS_MAGIC { 512 << 10 } else { 32 << 10 };
+    let end = file.metadata()?.len();
+    Ok(retry_on_intr(|| rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, end, len))?)
 }
 
 pub(super) fn punch_hole(file: &fs::File, range: Range<u64>) -> io::Result<()> {
