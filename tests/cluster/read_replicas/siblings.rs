@@ -107,7 +107,10 @@ fn the_verdict_of_a_replica_names_the_sibling_that_has_announced_its_promotion()
     primary.kill();
     second.says("cannot reach");
     first.run("promote").is(0, &[]);
-    second.run("status").is(1, &[&format!("--replica-of http://127.0.0.1:{}", first.http.port())]);
+    // The host has another name if the replica's own search finds the sibling too.
+    let advice =
+        ["restart this replica with --replica-of http://", &format!(":{}. Only if", first.http.port())];
+    second.run("status").is(1, &advice);
 }
 
 #[test]
