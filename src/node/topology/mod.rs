@@ -10,7 +10,10 @@ pub(crate) mod takeover;
 mod throttle;
 pub(crate) mod zone_state;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use self::{
     cluster::ClusterState, greeting::Greeting, role::sources::StoredSources, throttle::Throttle,
@@ -46,6 +49,8 @@ pub(crate) struct Topology {
     handing_over: Mutex<()>,
     /// Held while the file `ROLE` is changed.
     deciding: Mutex<()>,
+    /// A replica was added to that file since the startup.
+    has_added_replica: AtomicBool,
 }
 
 impl Topology {
@@ -64,6 +69,7 @@ impl Topology {
             promotion: Default::default(),
             handing_over: Default::default(),
             deciding: Default::default(),
+            has_added_replica: Default::default(),
         })
     }
 

@@ -12,7 +12,10 @@ mod promotion;
 pub(crate) mod restored;
 pub(crate) mod sources;
 
-use std::{collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path, sync::atomic::Ordering,
+    time::Duration,
+};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{
@@ -293,7 +296,13 @@ impl Topology {
             decision.replicas.remove(gone.unwrap_or(0));
         }
         decision.replicas.push(replica.clone());
+        self.has_added_replica.store(true, Ordering::Relaxed);
         decision.save(&*self.storage.vfs, self.storage.data_dir())
+    }
+
+    /// Whether [`remember_replica`](Self::remember_replica) has added one since the startup.
+    pub(crate) fn has_added_replica(&self) -> bool {
+        self.has_added_replica.load(Ordering::Relaxed)
     }
 
     /// As [`remember_replica`](Self::remember_replica), for a later node of a chain. That displaces no other replica.

@@ -112,7 +112,7 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
         let own = History { data_set: data_set.id, term: node.stats().appended.term() };
         let connected = node.replication().read_replicas();
         // A node that never had a replica reads no file.
-        if !replicas.is_empty() || !connected.is_empty() {
+        if !replicas.is_empty() || node.topology().has_added_replica() {
             replicas = remembered();
         }
         elsewhere.retain(|at| replicas.contains(at) && !connected.contains(at));

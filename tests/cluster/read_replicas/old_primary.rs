@@ -27,6 +27,16 @@ fn make_independent(node: &mut Node) {
     node.set_flags(&[]).serve();
 }
 
+/// Announces a replica that never reads the log. Only the `primary` knows its address.
+fn announce_replica(primary: &Node) -> TcpListener {
+    let replica = TcpListener::bind("127.0.0.1:0").unwrap();
+    let data_set = primary.json("/v1/log/status")["data_set"].clone();
+    let (port, data_set) = (replica.local_addr().unwrap().port(), data_set.as_str().unwrap());
+    primary.json(&format!("/v1/log/status?replica=:{port}&data_set={data_set}"));
+    replica.set_nonblocking(true).unwrap();
+    replica
+}
+
 /// Keeps the startup of the primary of `replica` waiting for 10 s, or until the listener is dropped.
 fn silence(replica: &mut Node) -> TcpListener {
     replica.kill();
@@ -254,12 +264,8 @@ fn a_running_primary_ignores_a_promotion_among_the_replicas_of_an_independent_co
     eventually(|| moved.json("/v1/log/status")["position"] == copy.json("/v1/log/status")["position"]);
     make_independent(&mut copy);
     moved.set_flags(&["--replica-of", &copy.url()]).restart();
-    // Only the primary knows this address, and calls it once in each round.
-    let clock = TcpListener::bind("127.0.0.1:0").unwrap();
-    let data_set = primary.json("/v1/log/status")["data_set"].clone();
-    let (port, data_set) = (clock.local_addr().unwrap().port(), data_set.as_str().unwrap());
-    primary.json(&format!("/v1/log/status?replica=:{port}&data_set={data_set}"));
-    clock.set_nonblocking(true).unwrap();
+    // The primary calls it once in each round.
+    let clock = announce_replica(&primary);
     let await_whole_round = || {
         for _ in 0..2 {
             eventually(|| clock.accept().is_ok() || primary.info("role") != "master");
@@ -269,6 +275,14 @@ fn a_running_primary_ignores_a_promotion_among_the_replicas_of_an_independent_co
     moved.insist("POST", "/v1/promote", b"");
     await_whole_round();
     assert_eq!(primary.info("role"), "master");
+}
+
+/// Regression: the search overlooked a first replica that had come and gone between two rounds.
+#[test]
+fn a_running_primary_asks_a_replica_that_is_not_connected() {
+    let primary = Node::start(&[]);
+    let replica = announce_replica(&primary);
+    eventually(|| replica.accept().is_ok());
 }
 
 #[test]
