@@ -25,6 +25,7 @@ use super::transport::{
         LinkError::{Lost, NotSent, Refused},
         route_to,
     },
+    links::{Lane, Network, Sockets},
     message,
     message::{BODY_LEN_MAX, PROTOCOL},
     peer_server::{Answer, Answering, Members, Respond},
@@ -262,6 +263,24 @@ async fn a_link_to_another_member_at_this_address_is_refused() {
     let server = Server::start(Some(Arc::default()), None);
     let refused = Link::new(server.address(), route_to(ID + 1), None).call(ECHO, vec![], PATIENCE).await;
     assert!(matches!(&refused, Err(NotSent(why)) if why.contains("another node")), "{refused:?}");
+    server.stop();
+}
+
+#[tokio::test]
+async fn a_reset_of_a_member_ends_its_calls_on_all_lanes_and_no_others() {
+    let (server, sockets) = (Server::start(Some(Arc::default()), None), Sockets::new(None));
+    let at = server.address().to_string();
+    let call = |lane, kind| tokio::spawn(sockets.call((ID, &at), lane, kind, vec![].into(), PATIENCE));
+    let (waiting, answered) =
+        ([call(Lane::Signals, NEVER), call(Lane::Entries, NEVER)], call(Lane::Reports, LATER));
+    tokio::task::yield_now().await;
+    sockets.reset_all(ID + 1);
+    answered.await.unwrap().unwrap();
+    sockets.reset_all(ID);
+    for call in waiting {
+        let why = call.await.unwrap().unwrap_err().to_string();
+        assert!(why.contains("was stuck"), "{why}");
+    }
     server.stop();
 }
 

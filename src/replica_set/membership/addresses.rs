@@ -67,6 +67,8 @@ pub(crate) async fn search(handlers: Arc<PeerHandlers>, peers: Vec<Address>) {
             {
                 tracing::info!("{} does not answer at {known}, and was found at {}", member.name, found[0]);
                 links.found(*id, &found[0]);
+                // The old address may swallow packets. Elections and entries would wait until its calls time out.
+                links.network.reset_all(*id);
             }
         }
     }

@@ -77,6 +77,9 @@ pub(crate) trait Network: Send + Sync + 'static {
     /// Closes a connection. Its calls fail, and the next one connects again.
     fn reset(&self, _id: u64, _lane: Lane) {}
 
+    /// As [`reset`](Self::reset), for all connections to a member.
+    fn reset_all(&self, _id: u64) {}
+
     /// Asks who has this address. `own` is that of the caller, and `searches` says that it looks for members.
     fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello>;
 
@@ -125,6 +128,10 @@ impl Network for Sockets {
 
     fn reset(&self, id: u64, lane: Lane) {
         self.links.lock().get(&(id, lane)).iter().for_each(|(_, link)| link.reset());
+    }
+
+    fn reset_all(&self, id: u64) {
+        self.links.lock().iter().filter(|((to, _), _)| *to == id).for_each(|(_, (_, link))| link.reset());
     }
 
     fn hello(&self, at: &Address, own: &str, searches: bool) -> Called<Hello> {
