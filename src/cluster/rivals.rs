@@ -16,7 +16,7 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         replication::show_id,
-        role::origin::REPLACED,
+        role::{is_of_this_machine, origin::REPLACED},
         run_blocking,
         takeover::Replaced,
     },
@@ -59,7 +59,10 @@ impl Cluster {
     pub(super) fn successor_in(&self, map: &Map) -> Replaced {
         let Some(own) = self.node.placement() else { return Replaced::InPlace };
         let (known, listed) = (own.map.nodes(own.own), map.nodes(own.own));
-        let is_in_place = listed.iter().any(|node| known.iter().any(|known| known.http == node.http));
+        let is_own = |at: &Address| {
+            known.iter().any(|known| known.http == *at) || may_be_own(&self.node.names().http, at)
+        };
+        let is_in_place = listed.iter().any(|node| is_own(&node.http));
         listed
             .first()
             .filter(|_| !is_in_place)
@@ -240,6 +243,13 @@ async fn check_first(transport: &dyn Transport, listed: &[&Address], own: &Statu
     }
 }
 
+/// Whether the node that calls itself `name` may listen `at` this address. A host name counts, because resolving it may take long.
+fn may_be_own(name: &str, at: &Address) -> bool {
+    let is_here = || at.host().parse().map_or(true, is_of_this_machine);
+    let is_advertised = name.parse().is_ok_and(|own: Address| own == *at);
+    is_advertised || Address::named(name, at.host()).is_ok_and(|own| own.port() == at.port()) && is_here()
+}
+
 fn warn_of_claim(error: Error) {
     tracing::warn!("this node may announce its takeover again: {error}");
 }
@@ -265,4 +275,24 @@ fn still_serves(at: &Address, status: &Status, nodes: &[Advertised], claimed: Op
     // A removed member still lists the others. A primary that has handed over lists none.
     let is_listed = |node: &Advertised| status.members.contains(&node.http.to_string());
     status.is_primary() || !status.members.is_empty() && !nodes.iter().any(is_listed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_port_or_a_foreign_ip_address_rules_this_node_out() {
+        for (name, at, expected) in [
+            (":8080", "http://127.0.0.1:8080", true),
+            (":8080", "http://127.0.0.1:8081", false),
+            (":8080", "http://203.0.113.71:8080", false),
+            (":8080", "http://cache:8080", true),
+            ("http://cache:8080", "http://127.0.0.1:8080", true),
+            ("http://203.0.113.71:8080", "http://203.0.113.71:8080", true),
+            ("http://203.0.113.71:8080", "http://203.0.113.72:8080", false),
+        ] {
+            assert_eq!(may_be_own(name, &at.parse().unwrap()), expected, "{name} at {at}");
+        }
+    }
 }

@@ -13,7 +13,11 @@ pub(crate) mod restored;
 pub(crate) mod sources;
 
 use std::{
-    collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path, sync::atomic::Ordering,
+    collections::BTreeMap,
+    io::Write as _,
+    net::{IpAddr, ToSocketAddrs, UdpSocket},
+    path::Path,
+    sync::atomic::Ordering,
     time::Duration,
 };
 
@@ -220,6 +224,17 @@ pub fn is_same(a: &Address, b: &Address) -> bool {
             let a = resolved(a);
             resolved(b).iter().any(|b| a.contains(b))
         }
+}
+
+/// Whether an address belongs to this machine: then the system chooses it as the source too. Connecting a UDP socket
+/// sends nothing.
+pub(crate) fn is_of_this_machine(ip: IpAddr) -> bool {
+    let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let sender = UdpSocket::bind(any).and_then(|socket| {
+        socket.connect((ip, 9))?;
+        socket.local_addr()
+    });
+    sender.is_ok_and(|sender| sender.ip() == ip)
 }
 
 /// An operator's decision that this node replaces others, until the cluster accepts it.

@@ -41,21 +41,44 @@ fn an_original_without_replicas_follows_the_restored_copy_that_has_replaced_it()
     }
 }
 
-#[test]
-fn an_original_follows_its_successor_if_only_its_report_reaches_the_first_set() {
+/// Replaces the second set by a copy, and stops both. Of the original's requests, only its report will reach the first set.
+fn replace_behind(gate: &Gate) -> (Cluster, Node, String) {
     budget::reserve(3);
-    let (mut live, gate) = (Cluster::plan(&Site::new(), &[1, 1], &["--format-version=4"]), Gate::default());
+    let mut live = Cluster::plan(&Site::new(), &[1, 1], &["--format-version=4"]);
     let first = gate.before(&live[0]);
     live[0].flags.push(format!("--advertise={first}"));
     live[1].set_flags(&["--join", &first]);
     let mut live = live.start();
     let key = live.key_of_set(2);
-    let mut copy = replace_by_copy(&mut live, &key);
+    let copy = replace_by_copy(&mut live, &key);
     gate.close_for("GET /v1/log/status?backup");
-    live[1].set_flags(&[]).serve();
+    live[1].set_flags(&[]);
+    (live, copy, key)
+}
+
+#[test]
+fn an_original_follows_its_successor_if_only_its_report_reaches_the_first_set() {
+    let gate = Gate::default();
+    let (mut live, mut copy, key) = replace_behind(&gate);
+    live[1].serve();
     live[1].says(&format!("its successor is {}", url(&copy)));
     copy.serve();
     eventually(|| live[1].info("role") == "slave" && has(&live[1], &key, "later"));
+}
+
+/// Regression: it followed itself, and the cluster read its old values.
+#[test]
+fn an_original_at_the_address_of_its_successor_detaches_if_only_its_report_reaches_the_first_set() {
+    let gate = Gate::default();
+    let (mut live, copy, key) = replace_behind(&gate);
+    live[1].at = copy.at;
+    live[1].serve();
+    eventually(|| live[1].health().contains(REPLACED));
+    assert!(!has(&live[0], &key, "") && put(&live[0], &key, "lost") >= 400);
+
+    // The way back.
+    attach(&mut live[1]);
+    eventually(|| has(&live[0], &key, "") && put(&live[0], &key, "last") < 300);
 }
 
 /// Regression: a member took the address with the lowest id for its own.
