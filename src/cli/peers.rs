@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Ordering,
-    net::{IpAddr, TcpListener, ToSocketAddrs},
+    net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -20,7 +20,7 @@ use crate::{
         Opening,
         error::{Code, Error, Result},
         replication::Names,
-        role::{Decision, is_of_this_machine, origin::Origin},
+        role::{Decision, origin::Origin},
     },
     replication::{
         failover::{History, Primary, WAITS_FOR_PRIMARY, is_same},
@@ -108,6 +108,17 @@ pub(super) fn is_own(address: &Address, http: &TcpListener) -> bool {
     let mut addresses = (address.host(), address.port()).to_socket_addrs().into_iter().flatten();
     let is_own = |ip: IpAddr| ip == own.ip() || (own.ip().is_unspecified() && is_of_this_machine(ip));
     addresses.any(|address| address.port() == own.port() && is_own(address.ip()))
+}
+
+/// Whether an address belongs to this machine: then the system chooses it as the source too. Connecting a UDP socket
+/// sends nothing.
+fn is_of_this_machine(ip: IpAddr) -> bool {
+    let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let sender = UdpSocket::bind(any).and_then(|socket| {
+        socket.connect((ip, 9))?;
+        socket.local_addr()
+    });
+    sender.is_ok_and(|sender| sender.ip() == ip)
 }
 
 /// Decides whether this node is a primary or a replica. A primary first asks its replicas whether one of them was promoted while

@@ -14,9 +14,10 @@ use super::{
 };
 use crate::{
     node::{
+        Node,
         error::{Code, Error, Result},
         replication::show_id,
-        role::{is_of_this_machine, origin::REPLACED},
+        role::origin::REPLACED,
         run_blocking,
         takeover::Replaced,
     },
@@ -59,10 +60,7 @@ impl Cluster {
     pub(super) fn successor_in(&self, map: &Map) -> Replaced {
         let Some(own) = self.node.placement() else { return Replaced::InPlace };
         let (known, listed) = (own.map.nodes(own.own), map.nodes(own.own));
-        let is_own = |at: &Address| {
-            known.iter().any(|known| known.http == *at) || may_be_own(&self.node.names().http, at)
-        };
-        let is_in_place = listed.iter().any(|node| is_own(&node.http));
+        let is_in_place = listed.iter().any(|node| known.iter().any(|known| known.http == node.http));
         listed
             .first()
             .filter(|_| !is_in_place)
@@ -71,9 +69,9 @@ impl Cluster {
 
     /// Returns the error that ends the work of this primary: `ReadOnly`, or why it could not step down.
     pub(super) async fn step_down(&self, replaced: Replaced) -> Error {
-        let node = self.node.clone();
-        let failure = run_blocking(move || node.topology().step_down(replaced)).await.err();
-        failure.unwrap_or_else(|| {
+        // In a task, because the request that has brought the news may be cancelled.
+        let ended = tokio::spawn(follow_or_detach(self.node.clone(), self.transport.clone(), replaced)).await;
+        ended.ok().and_then(Result::err).unwrap_or_else(|| {
             Error::new(Code::ReadOnly, format!("this node steps down, because {REPLACED}"))
         })
     }
@@ -155,10 +153,9 @@ impl Cluster {
         if self.members.is_some() || listed.len() < 2 || self.own_nodes().is_some() {
             return Ok(());
         }
-        let run = self.node.engine().runs().last().map(|(id, _)| show_id(*id));
+        let run = last_run(&self.node);
         let statuses = join_all(listed.iter().map(|node| self.transport.status(&node.http))).await;
-        let is_own =
-            |status: &Status| status.is_primary() && status.runs.first().map(|(id, _)| id) == run.as_ref();
+        let is_own = |status: &Status| status.is_primary() && is_in_run(status, run.as_ref());
         if let Some((own, _)) =
             listed.iter().zip(statuses).find(|(_, status)| status.as_ref().is_ok_and(is_own))
         {
@@ -181,6 +178,30 @@ impl Cluster {
         let status = Status::of(engine, position).map_err(Error::from_engine)?;
         check_first(&*self.transport, &others, &status).await
     }
+}
+
+/// Steps down, and only then asks who has the successor's address: this node may have moved there.
+async fn follow_or_detach(node: Arc<Node>, transport: Arc<dyn Transport>, replaced: Replaced) -> Result<()> {
+    let followed = match &replaced {
+        Replaced::By(at) if !node.is_member() => Some(at.clone()),
+        _ => None,
+    };
+    let (run, stepping) = (last_run(&node), node.clone());
+    run_blocking(move || stepping.topology().step_down(replaced)).await?;
+    if let Some(at) = followed
+        && transport.status(&at).await.is_ok_and(|status| is_in_run(&status, run.as_ref()))
+    {
+        run_blocking(move || node.topology().detach_in_place()).await?;
+    }
+    Ok(())
+}
+
+fn last_run(node: &Node) -> Option<String> {
+    node.engine().runs().last().map(|(id, _)| show_id(*id))
+}
+
+fn is_in_run(status: &Status, run: Option<&String>) -> bool {
+    status.runs.first().map(|(id, _)| id) == run
 }
 
 /// Checks that `nodes`, the primary first, may replace the nodes of the set `known`. `is_heard`: the known nodes have reported
@@ -243,13 +264,6 @@ async fn check_first(transport: &dyn Transport, listed: &[&Address], own: &Statu
     }
 }
 
-/// Whether the node that calls itself `name` may listen `at` this address. A host name counts, because resolving it may take long.
-fn may_be_own(name: &str, at: &Address) -> bool {
-    let is_here = || at.host().parse().map_or(true, is_of_this_machine);
-    let is_advertised = name.parse().is_ok_and(|own: Address| own == *at);
-    is_advertised || Address::named(name, at.host()).is_ok_and(|own| own.port() == at.port()) && is_here()
-}
-
 fn warn_of_claim(error: Error) {
     tracing::warn!("this node may announce its takeover again: {error}");
 }
@@ -275,24 +289,4 @@ fn still_serves(at: &Address, status: &Status, nodes: &[Advertised], claimed: Op
     // A removed member still lists the others. A primary that has handed over lists none.
     let is_listed = |node: &Advertised| status.members.contains(&node.http.to_string());
     status.is_primary() || !status.members.is_empty() && !nodes.iter().any(is_listed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_another_port_or_a_foreign_ip_address_rules_this_node_out() {
-        for (name, at, expected) in [
-            (":8080", "http://127.0.0.1:8080", true),
-            (":8080", "http://127.0.0.1:8081", false),
-            (":8080", "http://203.0.113.71:8080", false),
-            (":8080", "http://cache:8080", true),
-            ("http://cache:8080", "http://127.0.0.1:8080", true),
-            ("http://203.0.113.71:8080", "http://203.0.113.71:8080", true),
-            ("http://203.0.113.71:8080", "http://203.0.113.72:8080", false),
-        ] {
-            assert_eq!(may_be_own(name, &at.parse().unwrap()), expected, "{name} at {at}");
-        }
-    }
 }

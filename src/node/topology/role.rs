@@ -13,11 +13,7 @@ pub(crate) mod restored;
 pub(crate) mod sources;
 
 use std::{
-    collections::BTreeMap,
-    io::Write as _,
-    net::{IpAddr, ToSocketAddrs, UdpSocket},
-    path::Path,
-    sync::atomic::Ordering,
+    collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path, sync::atomic::Ordering,
     time::Duration,
 };
 
@@ -226,17 +222,6 @@ pub fn is_same(a: &Address, b: &Address) -> bool {
         }
 }
 
-/// Whether an address belongs to this machine: then the system chooses it as the source too. Connecting a UDP socket
-/// sends nothing.
-pub(crate) fn is_of_this_machine(ip: IpAddr) -> bool {
-    let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let sender = UdpSocket::bind(any).and_then(|socket| {
-        socket.connect((ip, 9))?;
-        socket.local_addr()
-    });
-    sender.is_ok_and(|sender| sender.ip() == ip)
-}
-
 /// An operator's decision that this node replaces others, until the cluster accepts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
@@ -287,7 +272,7 @@ impl Topology {
         Decision::load(&*self.storage.vfs, self.storage.data_dir())
     }
 
-    fn decide(&self, decision: Decision) -> Result<()> {
+    pub(super) fn decide(&self, decision: Decision) -> Result<()> {
         let _turn = self.deciding.lock();
         let replicas = self.remembered_replicas()?;
         Decision { replicas, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())

@@ -15,7 +15,7 @@ use emberkeep_storage::{AckBarrier, Role};
 use super::{
     Topology,
     role::{
-        Claim,
+        Claim, Decision,
         origin::{Origin, REPLACED},
     },
 };
@@ -240,6 +240,15 @@ impl Topology {
         Origin::Detached(REPLACED.to_owned()).save(&*self.storage.vfs, self.storage.data_dir(), None)?;
         self.request_restart();
         if is_member { Ok(()) } else { self.storage.engine.demote().map(drop).map_err(Error::from_engine) }
+    }
+
+    /// Corrects a [`step_down`](Self::step_down) for a successor whose address has turned out to be this node's.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn detach_in_place(&self) -> Result<()> {
+        self.decide(Decision::default())?;
+        self.step_down(Replaced::InPlace)
     }
 }
 
