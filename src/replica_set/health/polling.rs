@@ -89,7 +89,9 @@ async fn ask(handlers: Arc<PeerHandlers>, id: u64) {
             let request = wanted.map_or(vec![], |bytes| bytes.to_le_bytes().to_vec());
             let reply = links.call((id, &member), Lane::Reports, REPORT, request, within).await;
             // A quick failure to connect counts as a refusal. A timeout does not: a slow link or a busy machine may cause it.
+            // Nor does a failure at an address that the member has left.
             let is_refused = matches!(reply, Err(LinkError::NotSent(_)))
+                && links.address(id, &member) == http
                 && asked_at.elapsed() < within.min(CONNECT_DEADLINE) / 2;
             let answer = match reply {
                 Ok(bytes) => read(&bytes, asked, clock()).map(Some),
