@@ -104,6 +104,14 @@ impl Disk {
         }
     }
 
+    /// Takes all free space but this many bytes.
+    pub fn leave(&self, bytes: usize) {
+        let kept = self.at.join("kept");
+        fs::write(&kept, vec![0xba; bytes]).unwrap();
+        self.fill();
+        File::create(kept).unwrap().sync_all().unwrap();
+    }
+
     /// Frees the space that was taken.
     pub fn free(&self) {
         File::create(self.ballast_path()).unwrap().sync_all().unwrap();

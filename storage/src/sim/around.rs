@@ -75,6 +75,10 @@ impl Vfs for Wrapped {
         self.inner.is_persistent()
     }
 
+    fn reserve_room_for_name(&self, path: &Path) {
+        self.inner.reserve_room_for_name(path);
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let inner = self.inner.open(path, mode)?;
         Ok(Arc::new(WrappedFile { path: path.to_owned(), inner, around: self.around.clone() }))

@@ -1,8 +1,8 @@
 //! A log segment gets its name by a rename. On a full disk, its directory cannot grow by the block that this may need.
 
-use std::{fs, io::ErrorKind, os::unix::fs::MetadataExt};
+use std::{fs, io::ErrorKind, os::unix::fs::MetadataExt, path::Path};
 
-use crate::support::{Node, Site, disk::Disk};
+use crate::support::{Cluster, Node, Site, disk::Disk, wait::eventually};
 
 const KEYS: usize = 1200;
 
@@ -22,6 +22,14 @@ fn fill(node: &Node, disk: &Disk) {
 fn newest_segment(node: &Node) -> String {
     let names = fs::read_dir(node.data_dir.join("wal")).unwrap().map(|entry| entry.unwrap().file_name());
     names.map(|name| name.into_string().unwrap()).filter(|name| name.ends_with(".wal")).max().unwrap()
+}
+
+/// Leaves the files of a directory as an earlier release does.
+fn release_rooms(dir: &Path) {
+    for entry in fs::read_dir(dir).unwrap() {
+        let file = fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
+        file.set_len(file.metadata().unwrap().len()).unwrap();
+    }
 }
 
 /// Runs a check on ext4 and on XFS, with a node that has all keys.
@@ -56,20 +64,38 @@ fn a_killed_node_starts_although_the_directory_of_its_log_cannot_grow() {
 fn spares_without_room_for_a_name_get_it_at_the_next_startup() {
     on_both_file_systems(|node, disk| {
         node.stop();
-        // Now the files are as an earlier release leaves them.
-        for entry in fs::read_dir(node.data_dir.join("wal")).unwrap() {
-            let file = fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
-            file.set_len(file.metadata().unwrap().len()).unwrap();
-        }
+        release_rooms(&node.data_dir.join("wal"));
         node.serve();
         node.stop();
         let spares = fs::read_dir(node.data_dir.join("wal")).unwrap().map(|entry| entry.unwrap().path());
-        for spare in spares.filter(|path| path.extension().unwrap() == "spare") {
+        let spares = Vec::from_iter(spares.filter(|path| path.extension().unwrap() == "spare"));
+        assert!(!spares.is_empty());
+        for spare in spares {
             let size = spare.metadata().unwrap();
             assert!(size.blocks() * 512 >= size.len() + (32 << 10), "{}", spare.display());
         }
         starts_on_a_full_disk(node, disk, KEYS);
     });
+}
+
+#[test]
+#[ignore = "needs file systems of its own: .ci/run full"]
+fn spares_without_room_for_a_name_leave_a_member_the_megabyte_that_its_startup_needs() {
+    let site = Site::new();
+    for disk in [Disk::mount(&site.path("ext4"), 320), Disk::mount_xfs(&site.path("xfs"), 4096).unwrap()] {
+        let mut set = Cluster::plan(&Site::new(), &[3], &["--segment-size=1MiB"]);
+        set[2].data_dir = disk.data_dir();
+        let mut set = set.start();
+        for kibibytes in [1024, 1100, 1536, 2100] {
+            set[2].stop();
+            ["wal", "set"].iter().for_each(|dir| release_rooms(&disk.data_dir().join(dir)));
+            disk.leave(kibibytes << 10);
+            set[2].serve();
+            assert_eq!(set[set.primary()].say(&format!("SET key {kibibytes}")).to_string(), "+OK");
+            disk.free();
+            eventually(|| set[2].is_ready());
+        }
+    }
 }
 
 #[test]
