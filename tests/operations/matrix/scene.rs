@@ -191,6 +191,17 @@ impl Scene {
             self.note("the command is repeated");
             wait_for("a repetition", || {
                 let repeated = Run::of(&mut self.on_operator(self.command.as_ref().unwrap())).ok();
+                // The fault may have made the leaving member the primary. An operator then follows the advice.
+                if repeated
+                    .as_ref()
+                    .is_err_and(|why| why.contains("node2 is the primary: let another node lead"))
+                {
+                    self.note("the primary is moved");
+                    Run::of(
+                        &mut self
+                            .on_operator(&format!("cluster transfer node1 --url {}", self.witness().url())),
+                    );
+                }
                 // The request of a killed tool may have arrived late, which makes a repetition needless.
                 repeated.or_else(|why| {
                     if outcome.is_none() && self.is_done(&self.witness().status()) {
