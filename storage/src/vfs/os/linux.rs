@@ -16,6 +16,8 @@ use crate::vfs::{DIRECT_ALIGN, Mapped};
 const POPULATE_WINDOW: usize = 8 << 20;
 /// How `statfs` names XFS.
 const XFS_MAGIC: FsWord = 0x5846_5342;
+/// The free space that a startup needs.
+const XFS_KEPT_FREE: u64 = 1 << 20;
 
 pub(super) fn write_past_cache(file: &fs::File, offset: u64, buf: &[u8]) -> io::Result<usize> {
     let is_aligned = |n: usize| n.is_multiple_of(DIRECT_ALIGN);
@@ -49,8 +51,14 @@ pub(super) fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<bool> {
 
 pub(super) fn reserve_room_for_name(path: &Path) -> io::Result<()> {
     let file = fs::File::options().write(true).open(path)?;
+    let system = rustix::fs::fstatfs(&file)?;
     // XFS lets a directory grow only if there is room for the worst case.
-    let len = if rustix::fs::fstatfs(&file)?.f_type == XFS_MAGIC { 512 << 10 } else { 32 << 10 };
+    let is_xfs = system.f_type == XFS_MAGIC;
+    let len = if is_xfs { 512 << 10 } else { 32 << 10 };
+    // A few such rooms would use up the space that other files need for their names.
+    if is_xfs && system.f_bavail.saturating_mul(system.f_bsize as u64) < len + XFS_KEPT_FREE {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     let end = file.metadata()?.len();
     Ok(retry_on_intr(|| rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, end, len))?)
 }
