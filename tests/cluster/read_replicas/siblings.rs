@@ -108,8 +108,9 @@ fn the_verdict_of_a_replica_names_the_sibling_that_has_announced_its_promotion()
     second.says("cannot reach");
     first.run("promote").is(0, &[]);
     // The host has another name if the replica's own search finds the sibling too.
-    let advice =
-        ["127.0.0.1", "localhost"].map(|host| format!("--replica-of http://{host}:{}", first.http.port()));
+    let advice = ["127.0.0.1", "localhost"].map(|host| {
+        format!("restart this replica with --replica-of http://{host}:{}. Only if", first.http.port())
+    });
     let status = second.run("status");
     status.is(1, &[]);
     assert!(advice.iter().any(|advice| status.out.contains(advice)), "{}", status.out);
