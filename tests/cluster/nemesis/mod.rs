@@ -221,6 +221,12 @@ fn an_empty_member_copies_slowly(set: &mut Hosts, primary: usize) {
     let (member, value) = (others(primary)[0], noise(5, 8 << 20));
     // More than the members keep for each other.
     (0..5).for_each(|_| assert!(set.put(primary, &value, PATIENCE)));
+    // With a whole log the member would need no snapshot.
+    let has_pruned = |line: &str| line.contains("snapshot taken") && !line.contains(r#""pruned_segments":0"#);
+    set.within(PATIENCE, "the primary prunes its log", || {
+        assert!(set.put(primary, &value, PATIENCE));
+        set[primary].output().lines().any(has_pruned).then_some(())
+    });
     set[member].kill();
     // At this rate the copy outlasts `TELL_MAX`, so the verdict is checked during it.
     set[primary].host().limit(Some(5));
