@@ -192,15 +192,11 @@ impl Scene {
             wait_for("a repetition", || {
                 let repeated = Run::of(&mut self.on_operator(self.command.as_ref().unwrap())).ok();
                 // The fault may have made the leaving member the primary. An operator then follows the advice.
-                if repeated
-                    .as_ref()
-                    .is_err_and(|why| why.contains("node2 is the primary: let another node lead"))
-                {
+                let advice = "node2 is the primary: let another node lead";
+                if repeated.as_ref().is_err_and(|why| why.contains(advice)) {
                     self.note("the primary is moved");
-                    Run::of(
-                        &mut self
-                            .on_operator(&format!("cluster transfer node1 --url {}", self.witness().url())),
-                    );
+                    let transfer = format!("cluster transfer node1 --url {}", self.witness().url());
+                    Run::of(&mut self.on_operator(&transfer));
                 }
                 // The request of a killed tool may have arrived late, which makes a repetition needless.
                 repeated.or_else(|why| {

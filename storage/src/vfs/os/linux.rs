@@ -55,7 +55,7 @@ pub(super) fn reserve_room_for_name(path: &Path) -> io::Result<()> {
     // XFS lets a directory grow only if there is room for the worst case.
     let is_xfs = system.f_type == XFS_MAGIC;
     let len = if is_xfs { 512 << 10 } else { 32 << 10 };
-    // A few such rooms would use up the space that other files need for their names.
+    // On a nearly full disk, this reservation would take the space that other files need for their names.
     if is_xfs && system.f_bavail.saturating_mul(system.f_bsize as u64) < len + XFS_KEPT_FREE {
         return Err(io::ErrorKind::StorageFull.into());
     }
