@@ -334,14 +334,14 @@ impl Ledger {
     }
 
     /// On a copy-on-write file system even an overwrite needs space. The state is always written whole, so it may be repeated.
-    fn halt_unless_full(&self, outcome: Result<()>) -> Result<()> {
+    fn halt_unless_full<T>(&self, outcome: Result<T>) -> Result<T> {
         match outcome {
             Err(e) if e.kind() == ErrorKind::DiskFull => Err(e),
             outcome => self.halt_on_error(outcome),
         }
     }
 
-    fn halt_on_error(&self, outcome: Result<()>) -> Result<()> {
+    fn halt_on_error<T>(&self, outcome: Result<T>) -> Result<T> {
         outcome.map_err(|cause| self.halt.raise(cause))
     }
 
@@ -361,12 +361,9 @@ impl Ledger {
         let room =
             self.segments.back().map_or(0, |segment| segment.len.saturating_sub(self.state.end.offset));
         let needs_segment = self.active.is_none() || len > room;
-        let written =
-            match needs_segment.then(|| self.spares.take(LEDGER_HEADER_LEN as u64 + len)).transpose() {
-                Err(e) if e.kind() == ErrorKind::DiskFull => return Err(e),
-                spare => spare.and_then(|spare| self.write_to(spare, first, entries)),
-            };
-        self.halt_on_error(written)
+        let spare = needs_segment.then(|| self.spares.take(LEDGER_HEADER_LEN as u64 + len)).transpose();
+        let spare = self.halt_unless_full(spare)?;
+        self.write_to(spare, first, entries)
     }
 
     /// Writes the record to a new segment, else to the active one.
@@ -386,30 +383,44 @@ impl Ledger {
         bytes.extend(record);
         let mut bufs = vec![IoSlice::new(&bytes)];
         bufs.extend(entries.iter().flat_map(|entry| entry.parts).map(IoSlice::new));
-        self.blocks
-            .append(&*file, offset, &bufs)
-            .and_then(|()| file.sync_data())
-            .and_then(|()| match &begun {
-                // Only now: a file with the name of a segment always begins with a whole record.
-                Some(spare) => rename_spare(&*self.vfs, &spare.path, &self.path(at.segment))
-                    .and_then(|()| self.vfs.sync_dir(&self.dir)),
-                None => Ok(()),
-            })
-            .map_err(|e| {
-                Error::io(format!("cannot write the ledger file={}", self.path(at.segment).display()), e)
-            })?;
+        let written = self.blocks.append(&*file, offset, &bufs).and_then(|()| file.sync_data());
+        self.halt_on_error(written.map_err(|e| self.cannot_write(at.segment, e)))?;
         let end = LogPosition { offset: at.offset + len, ..at };
-        let Some(Spare { capacity: len, .. }) = begun else {
+        let Some(spare) = begun else {
             self.advance(end, crc, first, entries.len());
             return Ok(());
         };
-        self.segments.push_back(Segment { number: at.segment, len, last: None });
+        // Only now: a file with the name of a segment always begins with a whole record.
+        self.name_segment(&spare, at.segment)?;
+        self.segments.push_back(Segment { number: at.segment, len: spare.capacity, last: None });
         self.active = Some(file);
         self.advance(end, crc, first, entries.len());
         // From now on a start detects that this segment is missing.
-        self.save()?;
+        let saved = self.save();
+        self.halt_on_error(saved)?;
         self.spares.replenish(self.segments.len());
         Ok(())
+    }
+
+    /// Makes a spare the segment with this number. Without room for the name, the spare is retired and the record does not count.
+    fn name_segment(&mut self, spare: &Spare, number: u64) -> Result<()> {
+        let renamed = rename_spare(&*self.vfs, &spare.path, &self.path(number));
+        let outcome = match renamed.map_err(|e| self.cannot_write(number, e)) {
+            Err(full) if full.kind() == ErrorKind::DiskFull => {
+                // `blocks` no longer belongs to the active segment.
+                self.active = None;
+                let retired = self.spares.retire(spare.path.clone(), spare.capacity, self.segments.len());
+                return self.halt_on_error(retired).and(Err(full));
+            }
+            renamed => {
+                renamed.and_then(|()| self.vfs.sync_dir(&self.dir).map_err(|e| self.cannot_write(number, e)))
+            }
+        };
+        self.halt_on_error(outcome)
+    }
+
+    fn cannot_write(&self, number: u64, cause: io::Error) -> Error {
+        Error::io(format!("cannot write the ledger file={}", self.path(number).display()), cause)
     }
 
     /// Updates the ledger after a record of the last segment: its end, its checksum, and its entries.

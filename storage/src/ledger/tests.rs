@@ -358,6 +358,26 @@ fn after_a_failed_write_or_sync_everything_is_refused_with_the_first_cause() {
     }
 }
 
+#[test]
+fn an_append_whose_segment_has_no_room_for_its_name_may_be_repeated() {
+    // The refused record needs a usual segment or a longer one. The next record would fit into the old segment.
+    for (refused, next) in [(1500, 1500), (1500, 10), (5000, 5000), (5000, 10)] {
+        let disk = empty_disk();
+        let (mut ledger, _) = open(&disk).unwrap();
+        ledger.append(&[entry(1, 1000)]).unwrap();
+        disk.arm(Fault::next(Call::Rename, Effect::Fail(Errno::NOSPC)).from_then_on());
+        for _ in 0..3 {
+            assert_eq!(ledger.append(&[entry(2, refused)]).unwrap_err().kind(), ErrorKind::DiskFull);
+        }
+        disk.disarm();
+        assert_eq!(indexes(&open(&disk.after_kill()).unwrap().1), [1]);
+        let all = [entry(1, 1000), entry(2, next), entry(3, 10)];
+        ledger.append(&all[1..2]).unwrap();
+        ledger.append(&all[2..]).unwrap();
+        assert_eq!(open(&disk.image(disk.op_count(), &Choice::None)).unwrap().1.entries, all);
+    }
+}
+
 // ---- damage ----
 
 /// Several segments, a truncation, purged entries, and a state that was saved last.
