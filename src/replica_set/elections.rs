@@ -42,9 +42,12 @@ pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
             }
             Role::Stopped { .. } if handlers.node.stats().halted.is_some() => return,
             Role::Stopped { cause } => {
-                // A failed write is final: the server stops, and reports the cause.
-                handlers.node.run_thread(|| panic!("this member of the replica set has stopped: {cause}"));
-                return;
+                // The server stops, and reports the cause. Without a failed write it is a bug.
+                let bug = || panic!("this member of the replica set has stopped: {cause}");
+                return match handlers.consensus.ledger_failure() {
+                    Some(failure) => handlers.node.engine().halt(failure),
+                    None => handlers.node.run_thread(bug),
+                };
             }
         }
     }

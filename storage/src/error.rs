@@ -138,9 +138,12 @@ impl Error {
     }
 
     pub(crate) fn halted(cause: &Error) -> Self {
+        const STOPPED: &str = "outcome unknown, the log has stopped: ";
+        // The cause may be such an error of the ledger.
+        let text = cause.to_string();
         Error(Box::new(Details {
             kind: ErrorKind::Halted,
-            message: format!("outcome unknown, the log has stopped: {cause}"),
+            message: format!("{STOPPED}{}", text.trim_start_matches(STOPPED)),
             place: None,
             source: cause.0.source.clone(),
         }))

@@ -242,6 +242,19 @@ fn a_node_of_another_set_is_not_added() {
     other[0].wait_ready();
 }
 
+/// Regression: it reported a panic, and asked for a bug report.
+#[test]
+fn a_member_that_cannot_write_its_raft_log_exits_with_that_cause() {
+    let mut set = Cluster::set(&["--halt-grace=0"]);
+    let primary = set.primary();
+    let member = (primary + 1) % 3;
+    std::fs::rename(set[member].data_dir.join("set"), set[member].data_dir.join("moved")).unwrap();
+    // More than the open segment holds.
+    let book = Book::filled(set[primary].at, (0..20).map(|n| (format!("key{n}"), noise(n, 1 << 20))));
+    set[member].end().is(7, &["/set/", "No such file", "check the disk"]);
+    book.verify(set[primary].at, &[QUORUM]);
+}
+
 #[test]
 fn a_primary_whose_tier_is_damaged_hands_over() {
     let set = Cluster::set(&["--max-resident=1MiB", "--halt-grace=none"]);

@@ -372,6 +372,11 @@ impl Consensus {
         self.log.activity().disk()
     }
 
+    /// The error of the ledger, if that has stopped this member.
+    pub(crate) fn ledger_failure(&self) -> Option<emberkeep_storage::Error> {
+        self.log.activity().failure.get().cloned()
+    }
+
     /// Asks the ledger to reserve disk space for a write of this many bytes.
     pub(crate) fn reserve(&self, bytes: u64) {
         // Requests are repeated, and would pile up behind a hung write.

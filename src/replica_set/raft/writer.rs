@@ -13,7 +13,7 @@ use std::{
     thread,
 };
 
-use emberkeep_storage::{Result, histogram::Histogram, ledger::LONG_WRITE_BYTES};
+use emberkeep_storage::{Error, Result, histogram::Histogram, ledger::LONG_WRITE_BYTES};
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
@@ -42,6 +42,8 @@ pub(super) struct Activity {
     meter: Meter,
     is_stopping: AtomicBool,
     reserved: AtomicU64,
+    /// The first error of the ledger. Openraft keeps only its text.
+    pub(super) failure: OnceLock<Error>,
     /// Called with the last group of each sync.
     pub(super) on_sync: OnceLock<Box<dyn Fn(Appended) + Send + Sync>>,
     /// Times each append, for the metrics.
@@ -71,7 +73,9 @@ impl Activity {
     }
 
     fn write(&self, bytes: usize, write: impl FnMut() -> Result<()>) -> Result<()> {
-        self.meter.write(bytes, &self.is_stopping, write)
+        self.meter.write(bytes, &self.is_stopping, write).inspect_err(|error| {
+            self.failure.get_or_init(|| error.clone());
+        })
     }
 }
 

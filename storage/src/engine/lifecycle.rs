@@ -368,6 +368,12 @@ impl Engine {
         self.core.wal.halt().cause()
     }
 
+    /// Stops the log because another file that writes depend on has failed, such as the [`Ledger`](crate::ledger::Ledger). An
+    /// earlier cause stays: see [`halted`](Self::halted).
+    pub fn halt(&self, cause: Error) {
+        self.core.wal.raise_halt(cause);
+    }
+
     /// Runs the loop of a thread that others wait for. If it panics the log stops, as it does for the
     /// engine's own threads: see [`halted`](Self::halted).
     pub fn run_thread(&self, run: impl FnOnce()) {
