@@ -14,9 +14,7 @@ use super::{
 };
 use crate::{
     node::{
-        Node,
         error::{Code, Error, Result},
-        replication::show_id,
         role::origin::REPLACED,
         run_blocking,
         takeover::Replaced,
@@ -69,9 +67,8 @@ impl Cluster {
 
     /// Returns the error that ends the work of this primary: `ReadOnly`, or why it could not step down.
     pub(super) async fn step_down(&self, replaced: Replaced) -> Error {
-        // In a task, because the request that has brought the news may be cancelled.
-        let ended = tokio::spawn(follow_or_detach(self.node.clone(), self.transport.clone(), replaced)).await;
-        ended.ok().and_then(Result::err).unwrap_or_else(|| {
+        let node = self.node.clone();
+        run_blocking(move || node.topology().step_down(replaced)).await.err().unwrap_or_else(|| {
             Error::new(Code::ReadOnly, format!("this node steps down, because {REPLACED}"))
         })
     }
@@ -153,9 +150,9 @@ impl Cluster {
         if self.members.is_some() || listed.len() < 2 || self.own_nodes().is_some() {
             return Ok(());
         }
-        let run = last_run(&self.node);
+        let run = self.node.last_run();
         let statuses = join_all(listed.iter().map(|node| self.transport.status(&node.http))).await;
-        let is_own = |status: &Status| status.is_primary() && is_in_run(status, run.as_ref());
+        let is_own = |status: &Status| status.is_primary() && status.last_run() == run.as_deref();
         if let Some((own, _)) =
             listed.iter().zip(statuses).find(|(_, status)| status.as_ref().is_ok_and(is_own))
         {
@@ -178,30 +175,6 @@ impl Cluster {
         let status = Status::of(engine, position).map_err(Error::from_engine)?;
         check_first(&*self.transport, &others, &status).await
     }
-}
-
-/// Steps down, and only then asks who has the successor's address: this node may have moved there.
-async fn follow_or_detach(node: Arc<Node>, transport: Arc<dyn Transport>, replaced: Replaced) -> Result<()> {
-    let followed = match &replaced {
-        Replaced::By(at) if !node.is_member() => Some(at.clone()),
-        _ => None,
-    };
-    let (run, stepping) = (last_run(&node), node.clone());
-    run_blocking(move || stepping.topology().step_down(replaced)).await?;
-    if let Some(at) = followed
-        && transport.status(&at).await.is_ok_and(|status| is_in_run(&status, run.as_ref()))
-    {
-        run_blocking(move || node.topology().detach_in_place()).await?;
-    }
-    Ok(())
-}
-
-fn last_run(node: &Node) -> Option<String> {
-    node.engine().runs().last().map(|(id, _)| show_id(*id))
-}
-
-fn is_in_run(status: &Status, run: Option<&String>) -> bool {
-    status.runs.first().map(|(id, _)| id) == run
 }
 
 /// Checks that `nodes`, the primary first, may replace the nodes of the set `known`. `is_heard`: the known nodes have reported
@@ -282,8 +255,7 @@ fn still_serves(at: &Address, status: &Status, nodes: &[Advertised], claimed: Op
         return status.is_primary() && status.members.is_empty() && port(&resp) != port(&same.resp);
     }
     // Each primary begins its own run, so the same run means the same primary under another name.
-    let run = |status: &Status| status.runs.first().map(|(id, _)| id.clone());
-    if claimed.is_some_and(|claimed| run(claimed) == run(status)) {
+    if claimed.is_some_and(|claimed| claimed.last_run() == status.last_run()) {
         return false;
     }
     // A removed member still lists the others. A primary that has handed over lists none.

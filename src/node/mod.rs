@@ -59,6 +59,7 @@ mod topology;
 pub mod traffic;
 
 use std::{
+    hash::{BuildHasher, RandomState},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -232,8 +233,14 @@ impl Node {
     /// Forty hexadecimal digits that name this process on all its ports.
     pub(crate) fn run_id(&self) -> &str {
         self.run_id.get_or_init(|| {
-            format!("{:016x}{:08x}{:016x}", self.now().0, std::process::id(), self.recovery().run.0)
+            // Containers share their process id, so the end is random.
+            format!("{:016x}{:08x}{:016x}", self.now().0, std::process::id(), RandomState::new().hash_one(0))
         })
+    }
+
+    /// The id of the run that has written the last frame, as peers show it.
+    pub(crate) fn last_run(&self) -> Option<String> {
+        self.topology.last_run().map(replication::show_id)
     }
 
     /// Runs the loop of a thread that clients depend on. If it panics, the log stops. The server then reports the error and
@@ -415,5 +422,18 @@ pub fn level_name(level: Level) -> &'static str {
         Level::Memory => "memory",
         Level::Os => "os",
         Level::Disk => "disk",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Read replicas in containers have the same process id, and would take each other's answers for their own.
+    #[test]
+    fn nodes_with_the_same_time_process_id_and_log_have_different_run_ids() {
+        let (one, other) = (Node::simulated(), Node::simulated());
+        assert_ne!(one.run_id(), other.run_id());
+        assert_eq!(one.run_id().len(), 40);
     }
 }

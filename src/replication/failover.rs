@@ -12,10 +12,13 @@ use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-pub(super) use self::{cluster_map::check_map, search::watch_replicas};
 pub(crate) use self::{
     cluster_map::successor_in_maps,
     startup::{Notice, Primary, Search, log_successor},
+};
+pub(super) use self::{
+    cluster_map::{check_map, detach_if_replaced},
+    search::watch_replicas,
 };
 pub use self::{search::History, startup::find_successor};
 use super::{
@@ -26,10 +29,7 @@ use super::{
     },
 };
 pub use crate::node::role::is_same;
-use crate::{
-    node::{Node, replication::show_id},
-    placement::FIRST,
-};
+use crate::{node::Node, placement::FIRST};
 
 /// Pause between two calls of a promoted node to its old primary or its siblings.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
@@ -56,12 +56,12 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let peer = Peer::new(left.clone(), key);
     let Ok(data_set) = node.engine().data_set() else { return false };
     let mut told = String::new();
-    let own_run = node.engine().runs().last().map(|(id, _)| show_id(*id));
+    let own_run = node.last_run();
     loop {
         let term = node.stats().appended.term();
         let answer = match peer.status_as_successor(node.names(), data_set.id, term).await {
             // That node follows this one, or is this one: it may have moved to the address of its old primary.
-            Ok(status) if status.runs.first().map(|(id, _)| id) == own_run.as_ref() => Ok(()),
+            Ok(status) if status.last_run() == own_run.as_deref() => Ok(()),
             Err(rejection @ Refused(_)) => {
                 node.topology().note_rejection(&rejection.to_string());
                 Err(rejection)

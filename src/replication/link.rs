@@ -328,6 +328,10 @@ impl<'a> Connection<'a> {
                     self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
                 }
                 let (status, extras) = status?;
+                // Its own log would make this replica appear current.
+                if extras.run_id == self.node.run_id() {
+                    return Err(Lost("this node has that address itself".to_owned()));
+                }
                 let met = self.follower.met(&status);
                 if met.is_ok() && extras.format_version > self.node.config().format_version() {
                     self.node

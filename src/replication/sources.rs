@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::{
+    failover::detach_if_replaced,
     peer::{NoReply::Refused, Peer, in_time, status_of},
     status::{Extras, Status},
 };
@@ -85,6 +86,9 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
 async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
     let earlier = node.topology().sources().unwrap_or_default().siblings;
     let Ok((status, extras)) = status_of(followed, key).await else { return };
+    if extras.run_id == node.run_id() {
+        return detach_if_replaced(node, followed, key).await;
+    }
     learn(node, followed, &status, &extras);
     if !has_same_data(node, &status) {
         return;

@@ -114,6 +114,11 @@ impl Status {
         self.is_primary() && !self.was_promoted
     }
 
+    /// The id of the run that has written the node's last frame.
+    pub(crate) fn last_run(&self) -> Option<&str> {
+        self.runs.first().map(|(id, _)| id.as_str())
+    }
+
     /// The term of the node's last durable frame.
     pub(crate) fn term(&self) -> Option<u64> {
         self.position.parse::<Position>().ok().map(|position| position.lsn.term())

@@ -51,6 +51,8 @@ pub(crate) struct Topology {
     deciding: Mutex<()>,
     /// A replica was added to that file since the startup.
     has_added_replica: AtomicBool,
+    /// The last run of this node when it stepped down for a successor.
+    replaced_run: Mutex<Option<[u8; 16]>>,
 }
 
 impl Topology {
@@ -70,6 +72,7 @@ impl Topology {
             handing_over: Default::default(),
             deciding: Default::default(),
             has_added_replica: Default::default(),
+            replaced_run: Default::default(),
         })
     }
 

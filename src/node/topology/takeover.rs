@@ -235,20 +235,41 @@ impl Topology {
     pub(crate) fn step_down(&self, replaced: Replaced) -> Result<()> {
         let is_member = self.log.is_member();
         if let (Replaced::By(successor), false) = (replaced, is_member) {
+            *self.replaced_run.lock() = self.last_run();
             return self.hand_over(successor).map(drop);
         }
-        Origin::Detached(REPLACED.to_owned()).save(&*self.storage.vfs, self.storage.data_dir(), None)?;
+        self.mark_replaced()?;
         self.request_restart();
         if is_member { Ok(()) } else { self.storage.engine.demote().map(drop).map_err(Error::from_engine) }
     }
 
-    /// Corrects a [`step_down`](Self::step_down) for a successor whose address has turned out to be this node's.
+    /// Whether this process has stepped down for a successor, and has had no other run since.
+    pub(crate) fn awaits_successor(&self) -> bool {
+        self.replaced_run.lock().is_some_and(|run| Some(run) == self.last_run())
+    }
+
+    /// Detaches a replaced node that has the address of its successor. The other sets would read its old values.
     ///
     /// # Errors
-    /// `Io`.
-    pub(crate) fn detach_in_place(&self) -> Result<()> {
-        self.decide(Decision::default())?;
-        self.step_down(Replaced::InPlace)
+    /// `Io`. The call may be repeated.
+    pub(crate) async fn detach_in_place(&self) -> Result<()> {
+        // A promotion goes first, because its operator has accepted the old data.
+        let _turn = self.promotion.lock().await;
+        if self.decision()?.follows.is_some() {
+            self.mark_replaced()?;
+            self.decide(Decision::default())?;
+            self.request_restart();
+        }
+        Ok(())
+    }
+
+    fn mark_replaced(&self) -> Result<()> {
+        Origin::Detached(REPLACED.to_owned()).save(&*self.storage.vfs, self.storage.data_dir(), None)
+    }
+
+    /// The id of the run that has written the last frame.
+    pub(crate) fn last_run(&self) -> Option<[u8; 16]> {
+        self.storage.engine.runs().last().map(|(id, _)| *id)
     }
 }
 

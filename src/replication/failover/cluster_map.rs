@@ -58,6 +58,35 @@ pub(in crate::replication) async fn check_map(node: &Node, key: Option<&PeerKey>
     search(node, Some(Claim::Firm), None, key, MAPS_WITHIN, |_| false).await.ok();
 }
 
+/// Detaches a read replica that itself answers at the `followed` address, if a successor at that address has replaced it.
+pub(in crate::replication) async fn detach_if_replaced(
+    node: &Node,
+    followed: &Address,
+    key: Option<&PeerKey>,
+) {
+    // After a restart only the other sets know that.
+    let is_replaced = node.topology().awaits_successor() || is_listed_later(node, followed, key).await;
+    if is_replaced && let Err(error) = node.topology().detach_in_place().await {
+        tracing::error!("this node has the address of its successor, and cannot detach: {error}");
+    }
+}
+
+/// Whether a later map of another set lists `at` for this node's set, and this node's own map does not.
+async fn is_listed_later(node: &Node, at: &Address, key: Option<&PeerKey>) -> bool {
+    let lacks_it = |own: &Placement| own.map.nodes(own.own).iter().all(|node| node.http != *at);
+    let Some(own) = node.placement().filter(|own| lacks_it(own)) else { return false };
+    let asker = Asker { node, own: &own, key, within: MAPS_WITHIN };
+    let answers = join_all(nodes_of_others(&own).map(|(_, other)| asker.view_of(other))).await;
+    let mut maps = answers.into_iter().flatten().filter_map(|(_, view)| view.placement);
+    maps.any(|its| its.map.cluster == own.map.cluster && listed_in_place(&own, &its).contains(at))
+}
+
+/// The nodes to ask, each with the number of its set.
+fn nodes_of_others(own: &Placement) -> impl Iterator<Item = (u16, Address)> {
+    let others = own.map.sets.iter().filter(|(number, _)| **number != own.own).take(SETS_ASKED_MAX);
+    others.flat_map(|(number, set)| set.nodes.iter().map(|node| (*number, node.http.clone())))
+}
+
 async fn search(
     node: &Node,
     claim: Option<Claim>,
@@ -68,9 +97,7 @@ async fn search(
 ) -> Result<Option<Replaced>> {
     let Some(own) = node.placement() else { return Ok(None) };
     let obeys_maps = claim != Some(Claim::Firm);
-    let others = own.map.sets.iter().filter(|(number, _)| **number != own.own).take(SETS_ASKED_MAX);
-    let others = others.flat_map(|(number, set)| set.nodes.iter().map(|node| (*number, node.http.clone())));
-    let asked = Vec::from_iter(others.chain(join.map(|at| (FIRST, at.clone()))));
+    let asked = Vec::from_iter(nodes_of_others(&own).chain(join.map(|at| (FIRST, at.clone()))));
     // The first set has the latest map, unless it was replaced itself.
     let is_awaited = |set: &u16| *set == FIRST || own.own == FIRST;
     let mut awaited: BTreeSet<u16> = asked.iter().map(|(set, _)| *set).filter(is_awaited).collect();
@@ -146,7 +173,7 @@ impl Asker<'_> {
         let peer = Peer::new(at.clone(), self.key.cloned());
         let Ok(Ok(status)) = timeout(self.within, peer.status()).await else { return false };
         let runs = self.node.engine().runs();
-        status.runs.first().is_some_and(|(latest, _)| runs.iter().any(|(id, _)| show_id(*id) == *latest))
+        status.last_run().is_some_and(|latest| runs.iter().any(|(id, _)| show_id(*id) == latest))
     }
 }
 

@@ -7,6 +7,8 @@ use std::thread;
 
 use super::*;
 
+const HAS_THAT_ADDRESS: &str = "this node has that address itself";
+
 #[test]
 fn an_original_follows_the_successor_of_its_successor() {
     for set in [1, 0] {
@@ -79,6 +81,59 @@ fn an_original_at_the_address_of_its_successor_detaches_if_only_its_report_reach
     // The way back.
     attach(&mut live[1]);
     eventually(|| has(&live[0], &key, "") && put(&live[0], &key, "last") < 300);
+}
+
+/// This is also the state after a kill between stepping down and detaching.
+#[test]
+fn an_original_that_follows_its_dead_successor_detaches_when_it_gets_that_address() {
+    for set in [1, 0] {
+        let mut live = Live::with(Security::Keys);
+        let successor = replace_and_kill(&mut live, set);
+        let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
+        starts_behind(original, &successor, key);
+        original.kill();
+        original.at = successor.at;
+        original.serve();
+        eventually(|| original.health().contains(REPLACED));
+        assert!(!has(other, key, "live") && put(other, key, "lost") >= 400);
+    }
+}
+
+#[test]
+fn a_former_primary_with_the_writes_of_its_successor_can_be_promoted_at_that_address() {
+    let mut live = Live::start();
+    let mut successor = replace_and_kill(&mut live, 1);
+    let (key, [other, original]) = (&live.keys[1], &mut live.sets);
+    starts_behind(original, &successor, key);
+    successor.serve();
+    eventually(|| has(original, key, "later"));
+    successor.kill();
+    original.kill();
+    original.at = successor.at;
+    original.serve();
+    eventually(|| original.health().contains(HAS_THAT_ADDRESS));
+    promote(original);
+    eventually(|| has(other, key, "later") && put(other, key, "last") < 300);
+}
+
+#[test]
+fn a_replica_at_the_address_of_the_replica_that_it_has_followed_can_follow_the_primary() {
+    let live = Live::start();
+    let (key, primary) = (&live.keys[1], &live.sets[1]);
+    let mut near = live.site.start("near", &["--replica-of", &url(primary)]);
+    let mut far = live.site.start("far", &["--replica-of", &url(primary)]);
+    let follow = |node: &Node| format!("REPLICAOF {} {}", node.resp.ip(), node.resp.port());
+    assert_eq!(far.say(&follow(&near)), "+OK");
+    eventually(|| has(&far, key, "live"));
+    near.kill();
+    far.kill();
+    far.at = near.at;
+    far.set_flags(&[]).serve();
+    eventually(|| far.health().contains(HAS_THAT_ADDRESS));
+    // The answer of the other set arrives meanwhile.
+    thread::sleep(Duration::from_secs(1));
+    assert_eq!(far.say(&follow(primary)), "+OK");
+    eventually(|| put(primary, key, "last") < 300 && has(&far, key, "last"));
 }
 
 /// Regression: a member took the address with the lowest id for its own.
