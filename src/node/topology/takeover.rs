@@ -248,16 +248,17 @@ impl Topology {
         self.replaced_run.lock().is_some_and(|run| Some(run) == self.last_run())
     }
 
-    /// Detaches a replaced node that has the address of its successor. The other sets would read its old values.
+    /// Detaches a replaced node that has the address of its `successor`. The other sets would read its old values.
     ///
     /// # Errors
     /// `Io`. The call may be repeated.
-    pub(crate) async fn detach_in_place(&self) -> Result<()> {
+    pub(crate) async fn detach_in_place(&self, successor: &Address) -> Result<()> {
         // A promotion goes first, because its operator has accepted the old data.
         let _turn = self.promotion.lock().await;
-        if self.decision()?.follows.is_some() {
+        if self.decision()?.follows.as_ref() == Some(successor) {
             self.mark_replaced()?;
-            self.decide(Decision::default())?;
+            // Without `left`, a `--replica-of` would attach it at each restart.
+            self.decide(Decision { left: Some(successor.clone()), left_knows: true, ..Decision::default() })?;
             self.request_restart();
         }
         Ok(())

@@ -66,7 +66,7 @@ pub(in crate::replication) async fn detach_if_replaced(
 ) {
     // After a restart only the other sets know that.
     let is_replaced = node.topology().awaits_successor() || is_listed_later(node, followed, key).await;
-    if is_replaced && let Err(error) = node.topology().detach_in_place().await {
+    if is_replaced && let Err(error) = node.topology().detach_in_place(followed).await {
         tracing::error!("this node has the address of its successor, and cannot detach: {error}");
     }
 }

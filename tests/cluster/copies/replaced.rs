@@ -7,8 +7,6 @@ use std::thread;
 
 use super::*;
 
-const HAS_THAT_ADDRESS: &str = "this node has that address itself";
-
 #[test]
 fn an_original_follows_the_successor_of_its_successor() {
     for set in [1, 0] {
@@ -96,7 +94,19 @@ fn an_original_that_follows_its_dead_successor_detaches_when_it_gets_that_addres
         original.serve();
         eventually(|| original.health().contains(REPLACED));
         assert!(!has(other, key, "live") && put(other, key, "lost") >= 400);
+        // With a name for that address which it does not recognise, it would otherwise restart for ever.
+        original.set_flags(&["--replica-of", &url(other)]).restart();
+        assert!(original.health().contains(REPLACED));
     }
+}
+
+#[track_caller]
+fn stays_a_replica_at_the_followed_address(node: &Node) {
+    let reports_it = || node.health().contains("this node has that address itself");
+    eventually(reports_it);
+    // Longer than it waits for the other sets.
+    thread::sleep(Duration::from_secs(3));
+    assert!(reports_it());
 }
 
 #[test]
@@ -111,7 +121,7 @@ fn a_former_primary_with_the_writes_of_its_successor_can_be_promoted_at_that_add
     original.kill();
     original.at = successor.at;
     original.serve();
-    eventually(|| original.health().contains(HAS_THAT_ADDRESS));
+    stays_a_replica_at_the_followed_address(original);
     promote(original);
     eventually(|| has(other, key, "later") && put(other, key, "last") < 300);
 }
@@ -129,9 +139,7 @@ fn a_replica_at_the_address_of_the_replica_that_it_has_followed_can_follow_the_p
     far.kill();
     far.at = near.at;
     far.set_flags(&[]).serve();
-    eventually(|| far.health().contains(HAS_THAT_ADDRESS));
-    // The answer of the other set arrives meanwhile.
-    thread::sleep(Duration::from_secs(1));
+    stays_a_replica_at_the_followed_address(&far);
     assert_eq!(far.say(&follow(primary)), "+OK");
     eventually(|| put(primary, key, "last") < 300 && has(&far, key, "last"));
 }

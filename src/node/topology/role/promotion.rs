@@ -19,6 +19,11 @@ impl Topology {
     ) -> Result<Promotion> {
         self.refuse_fixed_role()?;
         let _turn = self.promotion.lock().await;
+        if self.is_restart_requested() {
+            return Err(Error::invalid(
+                "this node is about to restart in another role: see its /health then",
+            ));
+        }
         if self.log.role() == Role::Primary {
             return Err(Error::invalid("this node is a primary already"));
         }
