@@ -95,7 +95,7 @@ pub(super) fn names(
 pub(super) fn refuse_itself(settings: &PeerSettings, http: &TcpListener) -> Result<()> {
     let Some(primary) = &settings.replica_of else { return Ok(()) };
     if is_own(primary, http) {
-        let what = "--replica-of names this node itself: use another --port, or name the primary";
+        let what = "--replica-of names this node itself: use another --port, name the primary, or remove the flag if this node was promoted";
         return Err(Error::invalid(format!("{what}, got={primary}")));
     }
     Ok(())
