@@ -49,7 +49,7 @@ impl Cluster {
             let state = if *number == own {
                 self.node.monitor().set_state()
             } else {
-                state_of(&*self.transport, &nodes, Some(&map.cluster)).await
+                state_of(&*self.transport, &nodes, Some((&map.cluster, *number))).await
             };
             (*number, if *number == leaving { 0 } else { u64::from(set.weight) }, state.memory)
         }));

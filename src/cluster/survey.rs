@@ -44,13 +44,10 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
         node.topology().survey.retain(|known| sets.iter().any(|(number, _)| *number == known));
         asking.retain(|_, task| !task.is_finished());
         for (number, nodes) in sets {
-            let cluster = placement
-                .as_ref()
-                .filter(|_| number.is_some())
-                .map(|placement| placement.map.cluster.clone());
+            let cluster = placement.as_ref().map(|placement| placement.map.cluster.clone());
             let (node, transport) = (node.clone(), transport.clone());
             let ask = async move {
-                let state = state_of(&*transport, &nodes, cluster.as_deref()).await;
+                let state = state_of(&*transport, &nodes, cluster.as_deref().zip(number)).await;
                 let pause = if state.writes { ASK_EVERY - TICK } else { Duration::ZERO };
                 node.topology().survey.record(number, state);
                 sleep(pause).await;
@@ -61,14 +58,15 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
     }
 }
 
-/// The answer of a primary that takes writes, or else the best one. `nodes` has the last known primary first.
+/// The answer of a primary that takes writes, or else the best one. `nodes` has the last known primary first. `set` is the
+/// id of their cluster and the number of their set, unless they are the upstream of this node.
 pub(super) async fn state_of(
     transport: &dyn Transport,
     nodes: &[Address],
-    cluster: Option<&str>,
+    set: Option<(&str, u16)>,
 ) -> SetState {
     let mut answers: FuturesUnordered<_> =
-        (0..nodes.len()).map(|at| ask(transport, &nodes[at], cluster, at > 0)).collect();
+        (0..nodes.len()).map(|at| ask(transport, &nodes[at], set, at > 0)).collect();
     let (mut states, mut errors) = (Vec::new(), Vec::new());
     while let Some(answer) = answers.next().await {
         match answer {
@@ -93,12 +91,13 @@ pub(super) async fn state_of(
 async fn ask(
     transport: &dyn Transport,
     node: &Address,
-    cluster: Option<&str>,
+    set: Option<(&str, u16)>,
     waits: bool,
 ) -> Result<SetState, String> {
     if waits {
         sleep(HEDGE_AFTER).await;
     }
+    let (cluster, expected) = set.unzip();
     let state: SetState = match transport.call(node, cluster, STATE, vec![], ANSWER_MAX).await {
         // An earlier release says only whether it is the primary.
         Err(why) if why.starts_with(UNSUPPORTED) => {
@@ -116,5 +115,8 @@ async fn ask(
         }
         answer => decode(&answer?)?,
     };
+    if let Some((found, _)) = state.number.zip(expected).filter(|(found, expected)| found != expected) {
+        return Err(format!("a node of replica set {found} has the address {node} now"));
+    }
     Ok(SetState { primary: state.is_primary.then(|| node.clone()), ..state })
 }

@@ -28,7 +28,8 @@ impl Cluster {
             Some(placement) => {
                 let checks = placement.map.sets.iter().map(async |(number, set)| {
                     let nodes: Vec<_> = set.nodes.iter().map(|node| node.http.clone()).collect();
-                    let state = state_of(&*self.transport, &nodes, Some(&placement.map.cluster)).await;
+                    let state =
+                        state_of(&*self.transport, &nodes, Some((&placement.map.cluster, *number))).await;
                     check(&policy, &state).map_err(|error| {
                         Error::new(error.code(), format!("in set {number}: {}", error.detail()))
                     })

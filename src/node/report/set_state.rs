@@ -71,6 +71,8 @@ impl Guarantee {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SetState {
+    /// The number of the set in its cluster.
+    pub number: Option<u16>,
     pub reads: bool,
     pub writes: bool,
     pub guarantee: Guarantee,

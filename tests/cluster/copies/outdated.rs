@@ -4,6 +4,23 @@
 
 use super::*;
 
+/// Regression: each took its own answer for that of the other, and said that all was safe.
+#[test]
+fn two_sets_at_each_others_addresses_report_it_until_the_second_joins_again() {
+    let Live { sets: [mut first, mut second], keys, .. } = Live::with(Security::Keys);
+    first.kill();
+    second.kill();
+    std::mem::swap(&mut first.at, &mut second.at);
+    first.serve();
+    second.serve();
+    eventually(|| first.health().contains("a node of replica set 1 has the address"));
+    eventually(|| second.health().contains("a node of replica set 2 has the address"));
+
+    second.set_flags(&["--join", &url(&first)]).restart();
+    eventually(|| has(&first, &keys[1], "live") && has(&second, &keys[0], "live"));
+    eventually(|| [&first, &second].iter().all(|node| !node.health().contains("has the address")));
+}
+
 #[test]
 fn a_promoted_replica_takes_no_write_for_slots_that_have_moved() {
     for set in [1, 0] {
