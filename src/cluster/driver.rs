@@ -170,7 +170,7 @@ impl Cluster {
         if let Err(error) = self.replace_dead(&mut memory.losses).await {
             tracing::debug!("a dead node is not replaced yet: {error}");
         }
-        let placement = self.node.placement().filter(|placement| !placement.is_awaited());
+        let placement = self.node.topology().joined_placement();
         let done = match (placement, join) {
             (None, None) => return,
             (None, Some(join)) => self.join_at(join).await,

@@ -81,8 +81,7 @@ impl Listing<'_> {
     /// The rows that this node knows without a request.
     fn known_sets(&self) -> Vec<SetRows> {
         let mut sets = vec![SetRows { nodes: self.own_set(), ..SetRows::default() }];
-        let placement =
-            self.node.placement().filter(|placement| self.cluster.is_some() && !placement.is_awaited());
+        let placement = self.node.topology().joined_placement().filter(|_| self.cluster.is_some());
         let Some(placement) = placement else { return sets };
         // A drained set is no longer in the map.
         let slots = placement.map.sets.get(&placement.own).map(|set| set.slots.clone()).unwrap_or_default();
@@ -186,7 +185,7 @@ impl Listing<'_> {
             };
             let report = match self.cluster.filter(|_| !row.is_own) {
                 Some(cluster) => {
-                    let placement = self.node.placement().filter(|placement| !placement.is_awaited());
+                    let placement = self.node.topology().joined_placement();
                     let id = placement.as_ref().map(|placement| placement.map.cluster.as_str());
                     NodeReport::ask(&*cluster.overview_transport, &address, id).await
                 }

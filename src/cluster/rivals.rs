@@ -150,7 +150,7 @@ impl Cluster {
         if self.members.is_some() || listed.len() < 2 || self.own_nodes().is_some() {
             return Ok(());
         }
-        let run = self.node.last_run();
+        let run = self.node.topology().last_run();
         let statuses = join_all(listed.iter().map(|node| self.transport.status(&node.http))).await;
         let is_own = |status: &Status| status.is_primary() && status.last_run() == run.as_deref();
         if let Some((own, _)) =

@@ -160,7 +160,7 @@ impl Cluster {
                 return Ok(Some(spare.clone()));
             }
         }
-        match self.node.placement().filter(|placement| !placement.is_awaited()) {
+        match self.node.topology().joined_placement() {
             Some(placement) if placement.own != FIRST => {
                 let request = zone.map_or(Request::Spare, |zone| Request::SpareIn(zone.to_owned()));
                 match self.ask_first(&placement, &request).await? {

@@ -32,7 +32,7 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
     let mut upgrade = None;
     loop {
         report_unfinished(&node, &mut upgrade);
-        let placement = node.placement().filter(|placement| !placement.is_awaited());
+        let placement = node.topology().joined_placement();
         let others = placement
             .iter()
             .flat_map(|placement| placement.map.sets.iter().filter(|(number, _)| **number != placement.own));

@@ -46,7 +46,7 @@ impl Cluster {
     /// # Errors
     /// `NeedsUpgrade`, which names the other sets and their reasons. Without a cluster, those of this set.
     pub(crate) async fn upgrade_format(&self, version: u16) -> Result<()> {
-        let Some(placement) = self.node.placement().filter(|placement| !placement.is_awaited()) else {
+        let Some(placement) = self.node.topology().joined_placement() else {
             return self.node.config().upgrade_format_to(version).await;
         };
         if version >= FORMAT_OPERATIONS {

@@ -238,11 +238,6 @@ impl Node {
         })
     }
 
-    /// The id of the run that has written the last frame, as peers show it.
-    pub(crate) fn last_run(&self) -> Option<String> {
-        self.topology.last_run().map(replication::show_id)
-    }
-
     /// Runs the loop of a thread that clients depend on. If it panics, the log stops. The server then reports the error and
     /// exits, instead of leaving clients without a reply.
     pub fn run_thread(&self, run: impl FnOnce()) {

@@ -56,7 +56,7 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let peer = Peer::new(left.clone(), key);
     let Ok(data_set) = node.engine().data_set() else { return false };
     let mut told = String::new();
-    let own_run = node.last_run();
+    let own_run = node.topology().last_run();
     loop {
         let term = node.stats().appended.term();
         let answer = match peer.status_as_successor(node.names(), data_set.id, term).await {

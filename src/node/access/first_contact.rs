@@ -56,11 +56,8 @@ impl Access {
     #[cold]
     fn is_holding(&self) -> bool {
         let FirstContact { is_due, has_asked_first_set, replica_until, primary_until } = &self.first_contact;
-        let is_later_set = || {
-            self.topology
-                .placement()
-                .is_some_and(|placement| placement.own != FIRST && !placement.is_awaited())
-        };
+        let is_later_set =
+            || self.topology.joined_placement().is_some_and(|placement| placement.own != FIRST);
         let until = match self.log.role() {
             Role::Replica if self.may_lack_keys() => replica_until,
             Role::Primary if is_later_set() && !has_asked_first_set.load(Ordering::Relaxed) => primary_until,

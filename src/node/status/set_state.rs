@@ -35,7 +35,7 @@ impl HealthMonitor {
         let stats = self.storage.stats();
         let mut state =
             if self.log.is_member() { self.state_of_member() } else { self.state_without_set(&stats) };
-        state.number = self.topology.placement().filter(|own| !own.is_awaited()).map(|own| own.own);
+        state.number = self.topology.joined_placement().map(|placement| placement.own);
         state.is_primary = self.log.role() == Role::Primary;
         state.format_version = self.config.format_version();
         state.misses_first =

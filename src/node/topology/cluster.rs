@@ -188,6 +188,11 @@ impl Topology {
         placement
     }
 
+    /// The [`placement`](Self::placement), unless the set still waits to join its cluster.
+    pub(crate) fn joined_placement(&self) -> Option<Arc<Placement>> {
+        self.placement().filter(|placement| !placement.is_awaited())
+    }
+
     /// Serves no key until the set is in a cluster.
     pub fn await_cluster(&self) {
         self.cluster.is_awaited.store(true, Ordering::Relaxed);

@@ -52,7 +52,7 @@ pub(crate) struct Topology {
     /// A replica was added to that file since the startup.
     has_added_replica: AtomicBool,
     /// The last run of this node when it stepped down for a successor.
-    replaced_run: Mutex<Option<[u8; 16]>>,
+    replaced_run: Mutex<Option<String>>,
 }
 
 impl Topology {

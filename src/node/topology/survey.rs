@@ -11,9 +11,7 @@ const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
 impl Topology {
     /// The other sets that own slots. `None`: the set was not asked yet.
     pub fn other_sets(&self) -> Vec<(u16, Option<SetState>)> {
-        let Some(placement) =
-            self.placement().filter(|placement| !placement.is_awaited() && !self.is_detached())
-        else {
+        let Some(placement) = self.joined_placement().filter(|_| !self.is_detached()) else {
             return vec![];
         };
         let answers = self.survey.answers();

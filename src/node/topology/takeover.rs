@@ -24,6 +24,7 @@ use crate::{
     node::{
         configuration::upgrade::FORMAT_OPERATIONS,
         error::{Error, Result},
+        replication::show_id,
     },
     placement::{FIRST, Map},
 };
@@ -245,7 +246,7 @@ impl Topology {
 
     /// Whether this process has stepped down for a successor, and has had no other run since.
     pub(crate) fn awaits_successor(&self) -> bool {
-        self.replaced_run.lock().is_some_and(|run| Some(run) == self.last_run())
+        self.replaced_run.lock().as_deref().is_some_and(|run| Some(run) == self.last_run().as_deref())
     }
 
     /// Detaches a replaced node that has the address of its `successor`. The other sets would read its old values.
@@ -268,9 +269,9 @@ impl Topology {
         Origin::Detached(REPLACED.to_owned()).save(&*self.storage.vfs, self.storage.data_dir(), None)
     }
 
-    /// The id of the run that has written the last frame.
-    pub(crate) fn last_run(&self) -> Option<[u8; 16]> {
-        self.storage.engine.runs().last().map(|(id, _)| *id)
+    /// The id of the run that has written the last frame, as peers show it.
+    pub(crate) fn last_run(&self) -> Option<String> {
+        self.storage.engine.runs().last().map(|(id, _)| show_id(*id))
     }
 }
 

@@ -21,7 +21,7 @@ impl Topology {
         let _turn = self.promotion.lock().await;
         if self.is_restart_requested() {
             return Err(Error::invalid(
-                "this node is about to restart in another role: see its /health then",
+                "this node is about to restart in another role: wait for the restart, and check its role in /health",
             ));
         }
         if self.log.role() == Role::Primary {
