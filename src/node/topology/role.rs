@@ -235,7 +235,15 @@ pub(crate) enum Claim {
 impl Topology {
     /// Stores the primary in the file `ROLE`, and follows it from now on.
     pub fn follow(&self, primary: Address) -> Result<()> {
+        let _turn =
+            self.promotion.try_lock().map_err(|_| Error::invalid("this node is changing its role: retry"))?;
+        self.follow_in_turn(primary)
+    }
+
+    /// The caller holds the lock `promotion`.
+    fn follow_in_turn(&self, primary: Address) -> Result<()> {
         self.refuse_fixed_role()?;
+        self.refuse_before_restart()?;
         if self.log.role() == Role::Primary {
             let what = "this node is a primary: to make it a replica, restart it with --replica-of";
             return Err(Error::invalid(format!("{what} {primary}")));
@@ -249,7 +257,7 @@ impl Topology {
     /// As [`follow`](Self::follow), unless this node is being promoted.
     pub fn follow_another(&self, primary: Address) -> Result<()> {
         match self.promotion.try_lock() {
-            Ok(_turn) => self.follow(primary),
+            Ok(_turn) => self.follow_in_turn(primary),
             Err(_) => Ok(()),
         }
     }
@@ -260,6 +268,17 @@ impl Topology {
         self.refuse_detached("its role cannot change")?;
         match self.log.is_member() {
             true => Err(Error::invalid("this node is in a replica set, and its members elect the primary")),
+            false => Ok(()),
+        }
+    }
+
+    /// # Errors
+    /// `InvalidArgument` if a restart would undo a change of the role.
+    fn refuse_before_restart(&self) -> Result<()> {
+        match self.is_restart_requested() {
+            true => Err(Error::invalid(
+                "this node is about to restart in another role: wait for the restart, and check its role in /health",
+            )),
             false => Ok(()),
         }
     }
@@ -517,6 +536,31 @@ mod tests {
         disk.set_read_only(false);
         promote().await.unwrap();
         assert_eq!(Decision::load(&disk, node.data_dir()).unwrap().primary(None), None);
+    }
+
+    /// Regression: the node answered OK, and its role then did not match the file.
+    #[tokio::test]
+    async fn a_replica_keeps_its_primary_while_it_is_promoted() {
+        let node = Arc::new(Node::simulated_on(&SimDisk::new()));
+        node.hand_over("a:1".parse().unwrap()).unwrap();
+        let follow = async {
+            let is_asked = |order: &Order| matches!(order, Order::TakeOver(_));
+            node.replication().orders().wait_for(is_asked).await.unwrap();
+            assert!(node.follow("b:1".parse().unwrap()).unwrap_err().detail().contains("changing its role"));
+            node.replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
+        };
+        tokio::join!(node.promote(), follow).0.unwrap();
+        assert_eq!(node.topology().decision().unwrap().primary(None), None);
+    }
+
+    #[tokio::test]
+    async fn a_replica_that_is_about_to_restart_keeps_its_role_and_its_primary() {
+        let node = Arc::new(Node::simulated_on(&SimDisk::new()));
+        node.hand_over("a:1".parse().unwrap()).unwrap();
+        node.topology().request_restart();
+        for refusal in [node.follow("b:1".parse().unwrap()).unwrap_err(), node.promote().await.unwrap_err()] {
+            assert!(refusal.detail().contains("about to restart"), "{refusal}");
+        }
     }
 
     #[test]

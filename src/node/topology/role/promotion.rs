@@ -19,11 +19,7 @@ impl Topology {
     ) -> Result<Promotion> {
         self.refuse_fixed_role()?;
         let _turn = self.promotion.lock().await;
-        if self.is_restart_requested() {
-            return Err(Error::invalid(
-                "this node is about to restart in another role: wait for the restart, and check its role in /health",
-            ));
-        }
+        self.refuse_before_restart()?;
         if self.log.role() == Role::Primary {
             return Err(Error::invalid("this node is a primary already"));
         }
