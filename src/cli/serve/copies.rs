@@ -71,6 +71,12 @@ impl Startup<'_> {
         let is_copy = found != Origin::Original;
         // Without the socket, a copy is attached only if an operator has done that.
         let stored = if is_copy { Origin::find(&self.vfs, dir, None)? } else { Origin::Original };
+        // A member ignores `--replica-of`, and an attached one would take over its set.
+        if stored == Origin::Attached && decision.member().is_some() && peers.replica_of.is_some() {
+            let what = "this directory belongs to a member of a replica set, which cannot become a read replica: use an empty \
+                        directory, or leave out --replica-of";
+            return Err(Error::invalid(format!("{what}, dir={}", dir.display())));
+        }
         let origin = self.origin(found, &decision)?;
         let follows =
             decision.is_follower() || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
@@ -82,7 +88,8 @@ impl Startup<'_> {
             return self.unless_duplicate(open(None)?, &decision, &stored);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
-        let is_read_only = follows || founds_set || origin == Origin::Detached(REPLACED.to_owned());
+        let is_replaced = matches!(&origin, Origin::Detached(why) if why.starts_with(REPLACED));
+        let is_read_only = follows || founds_set || is_replaced;
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
@@ -146,8 +153,7 @@ impl Startup<'_> {
         // This flag cannot have been copied with the directory: the operator seeds a new replica.
         if self.settings.peers.replica_of.is_some()
             && !decision.has_followed()
-            && origin != Origin::by_operator()
-            && origin != Origin::repaired()
+            && ![Origin::by_operator(), Origin::repaired(), Origin::at_successor()].contains(&origin)
         {
             return Ok(Origin::Original);
         }

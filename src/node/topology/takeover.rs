@@ -239,7 +239,7 @@ impl Topology {
             *self.replaced_run.lock() = self.last_run();
             return self.hand_over(successor).map(drop);
         }
-        self.mark_replaced()?;
+        self.mark(&Origin::Detached(REPLACED.to_owned()))?;
         self.request_restart();
         if is_member { Ok(()) } else { self.storage.engine.demote().map(drop).map_err(Error::from_engine) }
     }
@@ -249,24 +249,25 @@ impl Topology {
         self.replaced_run.lock().as_deref().is_some_and(|run| Some(run) == self.last_run().as_deref())
     }
 
-    /// Detaches a replaced node that has the address of its `successor`. The other sets would read its old values.
+    /// Detaches a replaced node that has the address of its successor, and so follows itself. The other sets would read its old values.
     ///
     /// # Errors
     /// `Io`. The call may be repeated.
-    pub(crate) async fn detach_in_place(&self, successor: &Address) -> Result<()> {
+    pub(crate) async fn detach_in_place(&self, followed: &Address) -> Result<()> {
         // A promotion goes first, because its operator has accepted the old data.
         let _turn = self.promotion.lock().await;
-        if self.decision()?.follows.as_ref() == Some(successor) {
-            self.mark_replaced()?;
-            // Without `left`, a `--replica-of` would attach it at each restart.
-            self.decide(Decision { left: Some(successor.clone()), left_knows: true, ..Decision::default() })?;
-            self.request_restart();
+        if self.decision()?.follows.as_ref() != Some(followed) {
+            return Ok(());
         }
-        Ok(())
+        self.mark(&Origin::at_successor())?;
+        let forgotten = self.decide(Decision::default());
+        // Also after an error: the mark alone detaches the node at its next startup, even if it is promoted before that.
+        self.request_restart();
+        forgotten
     }
 
-    fn mark_replaced(&self) -> Result<()> {
-        Origin::Detached(REPLACED.to_owned()).save(&*self.storage.vfs, self.storage.data_dir(), None)
+    fn mark(&self, origin: &Origin) -> Result<()> {
+        origin.save(&*self.storage.vfs, self.storage.data_dir(), None)
     }
 
     /// The id of the run that has written the last frame, as peers show it.

@@ -17,7 +17,7 @@ use crate::{
     },
     placement::{FIRST, Placement},
     replication::{
-        peer::{NoReply, Peer},
+        peer::{NoReply, Peer, status_of},
         status::Status,
     },
 };
@@ -65,20 +65,25 @@ pub(in crate::replication) async fn detach_if_replaced(
     key: Option<&PeerKey>,
 ) {
     // After a restart only the other sets know that.
-    let is_replaced = node.topology().awaits_successor() || is_listed_later(node, followed, key).await;
+    let is_replaced = node.topology().awaits_successor() || is_listed_later(node, key).await;
     if is_replaced && let Err(error) = node.topology().detach_in_place(followed).await {
         tracing::error!("this node has the address of its successor, and cannot detach: {error}");
     }
 }
 
-/// Whether a later map of another set lists `at` for this node's set, and this node's own map does not.
-async fn is_listed_later(node: &Node, at: &Address, key: Option<&PeerKey>) -> bool {
-    let lacks_it = |own: &Placement| own.map.nodes(own.own).iter().all(|node| node.http != *at);
-    let Some(own) = node.placement().filter(|own| lacks_it(own)) else { return false };
+/// Whether a later map of another set lists this process for its set, at an address that its own map lacks.
+async fn is_listed_later(node: &Node, key: Option<&PeerKey>) -> bool {
+    let Some(own) = node.placement() else { return false };
     let asker = Asker { node, own: &own, key, within: MAPS_WITHIN };
     let answers = join_all(nodes_of_others(&own).map(|(_, other)| asker.view_of(other))).await;
-    let mut maps = answers.into_iter().flatten().filter_map(|(_, view)| view.placement);
-    maps.any(|its| its.map.cluster == own.map.cluster && listed_in_place(&own, &its).contains(at))
+    let maps = answers.into_iter().flatten().filter_map(|(_, view)| view.placement);
+    let listed =
+        maps.filter(|its| its.map.cluster == own.map.cluster).flat_map(|its| listed_in_place(&own, &its));
+    let is_new = |at: &Address| own.map.nodes(own.own).iter().all(|node| node.http != *at);
+    // The node may know that address only by the name of a proxy, so it asks who answers there.
+    let is_own =
+        async |at: Address| status_of(&at, key).await.is_ok_and(|(_, its)| its.run_id == node.run_id());
+    join_all(listed.filter(is_new).map(is_own)).await.contains(&true)
 }
 
 /// The nodes to ask, each with the number of its set.

@@ -94,10 +94,60 @@ fn an_original_that_follows_its_dead_successor_detaches_when_it_gets_that_addres
         original.serve();
         eventually(|| original.health().contains(REPLACED));
         assert!(!has(other, key, "live") && put(other, key, "lost") >= 400);
-        // With a name for that address which it does not recognise, it would otherwise restart for ever.
-        original.set_flags(&["--replica-of", &url(other)]).restart();
-        assert!(original.health().contains(REPLACED));
     }
+}
+
+/// Lets the original of the second set follow its dead successor, stops it, and gives it the successor's address.
+fn move_to_successor(live: &mut Live) {
+    let successor = replace_and_kill(live, 1);
+    let original = &mut live.sets[1];
+    starts_behind(original, &successor, &live.keys[1]);
+    original.kill();
+    original.at = successor.at;
+}
+
+/// Regression: no map lists the proxy, so the cluster went on reading its old values.
+#[test]
+fn an_original_that_follows_itself_through_a_proxy_detaches_and_stays_detached() {
+    let mut live = Live::start();
+    move_to_successor(&mut live);
+    let (key, [first, original]) = (&live.keys[1], &mut live.sets);
+    let proxy = Gate::default().before(original);
+    original.set_flags(&["--replica-of", &proxy]).serve();
+    eventually(|| original.health().contains(REPLACED));
+    assert!(!has(first, key, "live"));
+    original.restart();
+    assert!(original.health().contains(REPLACED));
+}
+
+/// Regression: it took the flag for that of a promoted node, and took over with its old data.
+#[test]
+fn a_detached_original_that_is_attached_with_replica_of_waits_for_its_successor() {
+    let mut live = Live::start();
+    let home = live.sets[1].at;
+    move_to_successor(&mut live);
+    let original = &mut live.sets[1];
+    original.serve();
+    eventually(|| original.health().contains(REPLACED));
+    original.kill();
+    let successor = std::mem::replace(&mut original.at, home).url();
+    original.run_offline("cluster attach").is(0, &[]);
+    original.set_flags(&["--replica-of", &successor]).serve();
+    assert_eq!(original.info("role"), "slave");
+}
+
+/// Regression: it could still be promoted, and its next startup then detached the primary.
+#[test]
+fn an_original_at_the_address_of_its_successor_detaches_if_it_cannot_store_its_role() {
+    let mut live = Live::start();
+    move_to_successor(&mut live);
+    let [first, original] = &mut live.sets;
+    // The startup stores the role too. The node then learns from the first set that it was replaced.
+    first.signal("STOP");
+    original.serve();
+    fs::create_dir(original.data_dir.join("ROLE.tmp")).unwrap();
+    first.signal("CONT");
+    eventually(|| original.health().contains(REPLACED));
 }
 
 #[track_caller]
@@ -142,6 +192,16 @@ fn a_replica_at_the_address_of_the_replica_that_it_has_followed_can_follow_the_p
     stays_a_replica_at_the_followed_address(&far);
     assert_eq!(far.say(&follow(primary)), "+OK");
     eventually(|| put(primary, key, "last") < 300 && has(&far, key, "last"));
+}
+
+/// Regression: it ignored the flag, and started as a member that may take over.
+#[test]
+fn an_attached_member_refuses_replica_of() {
+    let mut live = Cluster::of(&[3], &[]);
+    live[0].kill();
+    live[0].run_offline("cluster attach").is(0, &[]);
+    let mut replica = live.site.node(&live[0].data_dir, &["--replica-of", &url(&live[1])]);
+    replica.refused().is(2, &["cannot become a read replica"]);
 }
 
 /// Regression: a member took the address with the lowest id for its own.

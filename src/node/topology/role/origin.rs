@@ -88,6 +88,12 @@ impl Origin {
         Origin::Detached("a repair has given up some of its keys".to_owned())
     }
 
+    /// The mark of a replaced node that has followed itself. `--replica-of` does not override it, because that flag may lead to the
+    /// node again. The text is stored, so it must not change, and begins with [`REPLACED`].
+    pub(crate) fn at_successor() -> Origin {
+        Origin::Detached(format!("{REPLACED}, and it was started at their address"))
+    }
+
     /// The mark of `cluster detach`, which no flag overrides. The text is stored, so it must not change.
     pub(crate) fn by_operator() -> Origin {
         Origin::Detached("`cluster detach` was run on its directory".to_owned())
