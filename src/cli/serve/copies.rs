@@ -26,7 +26,7 @@ use crate::{
         replication::{Advertised, show_id},
         role::{
             Claim, Decision,
-            origin::{Origin, REPLACED, SUPERSEDED},
+            origin::{Origin, REPLACED, SUPERSEDED, is_replaced},
             restored,
         },
         takeover::Replaced,
@@ -88,8 +88,8 @@ impl Startup<'_> {
             return self.unless_duplicate(open(None)?, &decision, &stored);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
-        let is_replaced = matches!(&origin, Origin::Detached(why) if why.starts_with(REPLACED));
-        let is_read_only = follows || founds_set || is_replaced;
+        let is_read_only =
+            follows || founds_set || matches!(&origin, Origin::Detached(why) if is_replaced(why));
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
         let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
@@ -232,7 +232,7 @@ impl Startup<'_> {
             node.topology().note_superseded();
         }
         // Clients of the cluster may still connect to it.
-        if why == REPLACED && node.role() == Role::Primary {
+        if is_replaced(why) && node.role() == Role::Primary {
             node.engine().demote().map_err(Error::from_engine)?;
         }
         // Not `--advertise`: it may have been copied too.

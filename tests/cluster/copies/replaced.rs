@@ -94,6 +94,10 @@ fn an_original_that_follows_its_dead_successor_detaches_when_it_gets_that_addres
         original.serve();
         eventually(|| original.health().contains(REPLACED));
         assert!(!has(other, key, "live") && put(other, key, "lost") >= 400);
+
+        // Only `cluster attach` removes this mark.
+        original.set_flags(&["--replica-of", &url(other)]).restart();
+        assert!(original.health().contains(REPLACED));
     }
 }
 

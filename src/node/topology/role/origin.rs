@@ -36,6 +36,11 @@ pub(crate) const SUPERSEDED: &str = "its replica set was recovered without it in
 /// Why a node is detached, and read-only, when it returns after a takeover. The text is stored, so it must not change.
 pub(crate) const REPLACED: &str = "other nodes have replaced its set in the cluster";
 
+/// Whether a node is detached because its set was replaced. [`Origin::at_successor`] extends that reason.
+pub(crate) fn is_replaced(why: &str) -> bool {
+    why.starts_with(REPLACED)
+}
+
 const TEMPORARY: &str = "ORIGIN.tmp";
 const VERSION: u16 = 1;
 /// Maximum length of the file. A longer one is invalid.
