@@ -178,11 +178,11 @@ impl Around {
         });
         let manifest = self.manifest(last, chain, end);
         let decided = decide(&files, &manifest);
-        let damaged =
-            self.0 & (Self::ENDED_BEHIND | Self::SNAPSHOT_BEHIND | Self::BAD_HEADER | Self::MISSING) != 0
-                || (next.is_some() && !exact)
-                || (next.is_none() && cut_short)
-                || (manifest.clean.is_some() && (self.has(Self::CLEAN_BEHIND) || (next.is_none() && !exact)));
+        let damaged = self.0 & (Self::ENDED_BEHIND | Self::BAD_HEADER | Self::MISSING) != 0
+            || manifest.snapshot.is_some()
+            || (next.is_some() && !exact)
+            || (next.is_none() && cut_short)
+            || (manifest.clean.is_some() && (self.has(Self::CLEAN_BEHIND) || (next.is_none() && !exact)));
         match decided {
             Ok((tail, clean)) => {
                 assert!(!damaged, "{:#x}", self.0);
@@ -220,10 +220,12 @@ impl Around {
             last_lsn: chain.lsn,
             last_crc: chain.crc,
         });
-        let snapshot = self.has(Self::SNAPSHOT_BEHIND).then_some(SnapshotMeta {
+        // No frame can follow the highest LSN.
+        let snapshot_end = chain.lsn.checked_add(1).filter(|_| self.has(Self::SNAPSHOT_BEHIND));
+        let snapshot = snapshot_end.map(|end| SnapshotMeta {
             begin: 0,
             begin_crc: 0,
-            end: chain.lsn.saturating_add(1),
+            end,
             end_crc: 0,
             end_ms: 9,
             runs: Vec::new(),
