@@ -5,7 +5,7 @@
 //! and is emptied before each.
 #![no_main]
 
-use std::{cell::RefCell, io::ErrorKind, net::SocketAddr, sync::OnceLock};
+use std::{cell::RefCell, io::ErrorKind, iter, net::SocketAddr, sync::OnceLock};
 
 use emberkeep_client::{
     Connection,
@@ -39,8 +39,10 @@ const ODD: [&[u8]; 10] = [
     b"hello",
     b"reset",
 ];
-/// Commands that close the connection, or connect to another host.
+/// Commands that only close the connection, stop the server, or connect to another host.
 const LEFT_OUT: [&[u8]; 5] = [b"quit", b"shutdown", b"migrate", b"replicaof", b"slaveof"];
+/// The beginning of a dump file of unknown length.
+const DUMP: &[u8] = b"$EOF:";
 
 struct Server {
     address: SocketAddr,
@@ -82,6 +84,11 @@ fn is_answered(client: &mut Connection, requests: &[Request]) -> bool {
     while !matches!(&found, Ok(Found::Bulk(bytes)) if *bytes == last) {
         match found {
             Ok(_) => (replies, found) = (replies + 1, read(client, is_new)),
+            Err(_) if client.received().starts_with(DUMP) => {
+                assert!(requests.iter().any(|request| request[0] == b"sync"), "{}", wire.escape_ascii());
+                assert_whole_dump(client);
+                return false;
+            }
             // A command has closed its own connection.
             Err(e) if e.kind() != ErrorKind::InvalidData && requests.iter().any(is_odd) => return false,
             Err(e) => panic!("{e} after {replies} replies to {}", wire.escape_ascii()),
@@ -91,6 +98,15 @@ fn is_answered(client: &mut Connection, requests: &[Request]) -> bool {
         assert_eq!(replies, all.len(), "{}", wire.escape_ascii());
     }
     true
+}
+
+/// Reads the reply to `SYNC`, which ends with the mark of its first line. The server then closes the connection.
+fn assert_whole_dump(client: &mut Connection) {
+    let closed =
+        iter::repeat_with(|| client.receive()).find_map(Result::err).expect("it repeats until an error");
+    assert_eq!(closed.kind(), ErrorKind::UnexpectedEof, "{closed}");
+    let (mark, file) = client.received()[DUMP.len()..].split_at(40);
+    assert!(file.starts_with(b"\r\nREDIS") && file.ends_with(mark), "{}", file.escape_ascii());
 }
 
 fn requests(names: &[Vec<u8>], data: &[u8]) -> Vec<Request> {
