@@ -19,6 +19,16 @@ local function is_kept(value, copy, tolerance, depth)
   return true
 end
 
+-- Whether cmsgpack packs a key as nil because of its depth. As in Redis, the result cannot be unpacked.
+local function has_too_deep_key(value, depth)
+  if type(value) ~= "table" or depth == DEPTH_MAX then return false end
+  for key, element in pairs(value) do
+    if type(key) == "table" and depth + 1 == DEPTH_MAX then return true end
+    if has_too_deep_key(key, depth + 1) or has_too_deep_key(element, depth + 1) then return true end
+  end
+  return false
+end
+
 local function split_first_line(input)
   local at = input:find("\n", 1, true) or #input + 1
   return input:sub(1, at - 1), input:sub(at + 1)
@@ -34,7 +44,10 @@ end
 
 function check.cmsgpack(input)
   local is_valid, value = pcall(cmsgpack.unpack, input)
-  assert(not is_valid or is_kept(value, cmsgpack.unpack(cmsgpack.pack(value)), 0, 0), "a round trip changes the value")
+  if not is_valid then return end
+  local is_unpacked, copy = pcall(cmsgpack.unpack, cmsgpack.pack(value))
+  assert(is_unpacked ~= has_too_deep_key(value, 0), "unpack must refuse exactly the keys that were packed as nil")
+  assert(not is_unpacked or is_kept(value, copy, 0, 0), "a round trip changes the value")
 end
 
 function check.struct(input)
