@@ -203,6 +203,7 @@ def start_autoscaler(plane: ControlPlane) -> None:
 def check_autoscaling(plane: ControlPlane) -> None:
     """The autoscaler reaches 12 pods after a quota has held it at 11, each set has three zones, and the cluster shrinks again."""
     plane.kubectl("create quota pods --hard=pods=11")
+    plane.wait(lambda: "used" in plane.call("GET", f"{CORE}/resourcequotas/pods")["status"], "the quota to take effect")
     Metric.wanted = 12
     start_autoscaler(plane)
     plane.wait(lambda: plane.has_ready(11) and plane.has_event("FailedRescale", "New size: 11"), "the refusal of 11 pods")
