@@ -201,7 +201,12 @@ impl HealthMonitor {
         let told = self.state_of_upstream();
         let mut state =
             SetState { reads: true, ..told.unwrap_or(SetState { writes: true, ..SetState::default() }) };
-        match self.log.upstream().map(|upstream| (upstream.link, upstream.primary)) {
+        let upstream = self.log.upstream().map(|upstream| (upstream.link, upstream.primary));
+        // Behind a broken link the chain may lead back to this node, and the findings would multiply in that ring.
+        if !matches!(upstream, Some((Link::Following | Link::Copying(..), _))) {
+            state.findings.clear();
+        }
+        match upstream {
             None => state
                 .refuse_writes(Finding::new(Warn, "Writes are refused: this server is a read-only copy.")),
             Some((Link::Following, _)) if self.log.replication.follows_itself() => {

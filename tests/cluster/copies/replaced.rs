@@ -161,6 +161,8 @@ fn stays_a_replica_at_the_followed_address(node: &Node) {
     // Longer than it waits for the other sets.
     thread::sleep(Duration::from_secs(3));
     assert!(reports_it());
+    // Regression: it relayed its own findings, and gained four each second.
+    assert!(!node.health().contains("reported upstream"), "{}", node.health());
 }
 
 #[test]
