@@ -103,11 +103,11 @@ pub(super) fn refuse_itself(settings: &PeerSettings, http: &TcpListener) -> Resu
 
 /// Whether this node listens at an address.
 pub(super) fn is_own(address: &Address, http: &TcpListener) -> bool {
-    let Ok(own) = http.local_addr() else { return false };
+    let Some(own) = http.local_addr().ok().filter(|own| own.port() == address.port()) else { return false };
     // A host name that does not resolve yet may resolve later.
     let mut addresses = (address.host(), address.port()).to_socket_addrs().into_iter().flatten();
     let is_own = |ip: IpAddr| ip == own.ip() || (own.ip().is_unspecified() && is_of_this_machine(ip));
-    addresses.any(|address| address.port() == own.port() && is_own(address.ip()))
+    addresses.any(|address| is_own(address.ip()))
 }
 
 /// Whether an address belongs to this machine: then the system chooses it as the source too. Connecting a UDP socket
@@ -145,9 +145,11 @@ pub(super) fn opening(
     let flag = settings.peers.replica_of.as_ref().map(known);
     let is_overtaken = |left: &Address| {
         let peer = Peer::new(left.clone(), key.clone());
-        let status = runtime.block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status()).await });
-        let Ok(Ok(status)) = status else { return false };
+        let answer = runtime
+            .block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await });
+        let Ok(Ok((status, extras))) = answer else { return false };
         status.is_primary()
+            && !extras.awaits_cluster
             && History::of(components.vfs.clone(), data_dir)
                 .and_then(|own| own.compare(&status))
                 .is_some_and(Ordering::is_le)

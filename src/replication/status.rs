@@ -50,6 +50,8 @@ pub(crate) struct Extras {
     pub successor: Option<(String, u64)>,
     /// This node was promoted, and its old primary has confirmed that.
     pub old_primary_knows: bool,
+    /// This node would take over a set, and serves no key until the cluster accepts it.
+    pub awaits_cluster: bool,
     /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
     /// The id of the process, by which a node recognises its own answer.
@@ -67,6 +69,7 @@ impl Extras {
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
             sources: sources.nodes.iter().map(Address::to_name).collect(),
             successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
+            awaits_cluster: node.topology().awaits_cluster(),
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
             caller_host,

@@ -6,6 +6,7 @@
 mod claims;
 mod detached;
 mod fenced;
+mod going_back;
 mod outdated;
 mod promoted;
 mod replaced;

@@ -13,7 +13,7 @@
 use std::{net::TcpListener, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Fsync, Role, holds_data, ledger::Ledger, vfs::Vfs};
+use emberkeep_storage::{Fsync, Lsn, Role, holds_data, ledger::Ledger, vfs::Vfs};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -33,7 +33,8 @@ use crate::{
     },
     replica_set::{self, driver::Start, healing::Healing},
     replication::{
-        failover::{Primary, Search, log_successor},
+        failover::{Primary, Search, is_same, log_successor},
+        follower::{Status, last_in_common},
         peer::Peer,
     },
     tool,
@@ -111,7 +112,7 @@ impl Startup<'_> {
         if !has_peers && !founds_set {
             return self.unless_duplicate((node, None), &decision, &stored);
         }
-        if let Some(why) = self.find_original(&node, is_copy)? {
+        if let Some(why) = self.find_original(&node, &decision, is_copy)? {
             return self.detach(node, &why);
         }
         // The node may now call other nodes, and must do so before it opens its data.
@@ -157,8 +158,12 @@ impl Startup<'_> {
         {
             return Ok(Origin::Original);
         }
-        let origin =
-            if decision.is_follower() && origin == Origin::Attached { Origin::Original } else { origin };
+        // The flag is outdated if it names an old primary that this node would inform of its promotion.
+        let is_outdated =
+            |flag: &Address| decision.uninformed_primary().is_some_and(|left| is_same(left, flag));
+        let may_follow = decision.is_follower()
+            || self.settings.peers.replica_of.as_ref().is_some_and(|flag| !is_outdated(flag));
+        let origin = if may_follow && origin == Origin::Attached { Origin::Original } else { origin };
         Ok(match (origin, decision.member()) {
             (Origin::Original | Origin::Copied, Some((_, at))) if is_own(&at, self.http) => Origin::Original,
             (Origin::Original, Some((id, at))) if self.member_answers(id, &at)? => {
@@ -174,7 +179,7 @@ impl Startup<'_> {
         // A promoted replica has to reach its old primary, so that it steps down.
         if node.role() == Role::Primary
             && decision.uninformed_primary().is_none()
-            && let Some(why) = self.find_original(&node, is_copy)?
+            && let Some(why) = self.find_original(&node, decision, is_copy)?
         {
             return self.detach(node, &why);
         }
@@ -231,6 +236,9 @@ impl Startup<'_> {
         if why == SUPERSEDED {
             node.topology().note_superseded();
         }
+        if let Some(primary) = &self.settings.peers.replica_of {
+            tracing::warn!("--replica-of {primary} has no effect while this server is detached");
+        }
         // Clients of the cluster may still connect to it.
         if is_replaced(why) && node.role() == Role::Primary {
             node.engine().demote().map_err(Error::from_engine)?;
@@ -253,7 +261,7 @@ impl Startup<'_> {
     }
 
     /// Looks for another node that the cluster map lists for this set, and that serves it. Returns the reason to detach.
-    fn find_original(&self, node: &Node, is_copy: bool) -> Result<Option<String>> {
+    fn find_original(&self, node: &Node, decision: &Decision, is_copy: bool) -> Result<Option<String>> {
         let others: Vec<_> =
             own_set(node.topology()).into_iter().filter(|at| !is_own(at, self.http)).collect();
         if others.is_empty() {
@@ -263,9 +271,12 @@ impl Startup<'_> {
         let serves = async |at: Address| {
             let peer = Peer::new(at.clone(), self.key.cloned());
             let status = timeout(ANSWER_DEADLINE, peer.status()).await.ok()?.ok()?;
-            let is_successor = !is_copy && status.term() > Some(node.stats().appended.term());
-            (status.data_set == data_set && (status.is_primary() || !status.members.is_empty()))
-                .then(|| if is_successor { REPLACED.to_owned() } else { still_answers(&at) })
+            (status.data_set == data_set && (status.is_primary() || !status.members.is_empty())).then(|| {
+                match is_successor(&status, node, decision, is_copy) {
+                    true => REPLACED.to_owned(),
+                    false => still_answers(&at),
+                }
+            })
         };
         Ok(run(join_all(others.into_iter().map(serves)))?.into_iter().flatten().next())
     }
@@ -284,6 +295,17 @@ impl Startup<'_> {
 fn own_set(topology: &Topology) -> Vec<Address> {
     let Some(placement) = topology.placement() else { return vec![] };
     placement.map.nodes(placement.own).iter().map(|listed| listed.http.clone()).collect()
+}
+
+/// Whether the server with this `status` has replaced the `node`, rather than being the original that it was copied from.
+fn is_successor(status: &Status, node: &Node, decision: &Decision, is_copy: bool) -> bool {
+    // Two takeovers can begin the same term, so each side is compared with the last term that they share.
+    let term = node.stats().appended.term();
+    let shared = last_in_common(&node.engine().runs(), &status.runs).map_or(term, |lsn| Lsn(lsn).term());
+    // The cluster has gone back to a node that lacks the promotion of this one.
+    let was_given_up = decision.left.is_some() && term > shared;
+    // The original of an old copy may have begun a term in an election.
+    was_given_up || status.term() > Some(shared) && (!is_copy || status.members.is_empty())
 }
 
 fn still_answers(original: &Address) -> String {

@@ -39,7 +39,7 @@ const IN_SERVICE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) enum Replaced {
     /// The map lists this node instead.
     By(Address),
-    /// The addresses in the map do not tell the successor from this node.
+    /// This node cannot follow the successor: the addresses in the map do not tell the two apart, or it has tried to take over.
     InPlace,
 }
 
@@ -77,6 +77,11 @@ impl Topology {
     /// Whether this set has a [`claim`](Self::claim).
     pub(crate) fn is_taking_over(&self) -> bool {
         self.claim().is_some()
+    }
+
+    /// Whether this set takes over, and serves no key until the cluster accepts that.
+    pub(crate) fn awaits_cluster(&self) -> bool {
+        self.is_taking_over() && self.is_refused()
     }
 
     /// Begins a takeover, if this node is in a cluster.

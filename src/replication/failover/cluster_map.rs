@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::Role;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -128,6 +129,9 @@ async fn search(
         if obeys_maps && let Some(replaced) = asker.judge(its, &view, &is_harmless).await {
             return Ok(Some(replaced));
         }
+        if asker.has_lost_takeover(its, &view).await {
+            return Ok(Some(Replaced::InPlace));
+        }
         node.topology().distrust_if_outdated(&its.map);
         if status.is_primary() && awaited.remove(&its.own) && awaited.is_empty() {
             break;
@@ -171,6 +175,23 @@ impl Asker<'_> {
             return Some(Replaced::By(successor.clone()));
         }
         topology.was_taken_over(&view.takeovers).then_some(Replaced::InPlace)
+    }
+
+    /// Whether this primary awaits the cluster while a successor in the later map of another set serves. Otherwise it would take over
+    /// with its old data at the next outage of that successor.
+    async fn has_lost_takeover(&self, its: &Placement, view: &View) -> bool {
+        if self.node.role() != Role::Primary || !self.node.topology().awaits_cluster() {
+            return false;
+        }
+        let listed = listed_in_place(self.own, its);
+        let Ok(data_set) = self.node.engine().data_set().map(|own| show_id(own.id)) else { return false };
+        // This node may be listed by the name of a proxy, but it awaits the cluster.
+        let serves = async |at: &Address| {
+            matches!(timeout(self.within, status_of(at, self.key)).await,
+                Ok(Ok((status, extras))) if status.is_primary() && status.data_set == data_set && !extras.awaits_cluster)
+        };
+        !own_address(self.node, &view.caller_host).is_some_and(|own| listed.contains(&own))
+            && join_all(listed.iter().map(serves)).await.contains(&true)
     }
 
     /// Whether the node `at` is this one or follows it, because this node's history has its latest run. A successor begins a new run.

@@ -161,7 +161,9 @@ pub(super) async fn ask_all(
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
         })
     };
-    let (mut answers, mut followed) = (FuturesUnordered::from_iter(replicas.into_iter().map(ask)), None);
+    // A primary that has moved to the address of a replica would wait for its own startup.
+    let others = replicas.into_iter().filter(|at| !is_own(at));
+    let (mut answers, mut followed) = (FuturesUnordered::from_iter(others.map(ask)), None);
     while let Some(answer) = answers.next().await {
         match answer.unwrap_or_default() {
             (Some(successor), _) => return Some(successor),

@@ -1,0 +1,131 @@
+//! An operator goes back to a replaced node, and starts the two nodes in the wrong order or with outdated flags.
+
+use super::*;
+
+/// Replaces the node of `set`, and attaches the original after it was detached at the successor's address. Both end up stopped.
+fn replace_and_attach(live: &mut Live, set: usize) -> Node {
+    let successor = replace_and_kill(live, set);
+    let original = &mut live.sets[set];
+    starts_behind(original, &successor, &live.keys[set]);
+    original.kill();
+    let home = std::mem::replace(&mut original.at, successor.at);
+    original.serve();
+    eventually(|| original.health().contains(REPLACED));
+    original.kill();
+    original.at = home;
+    original.run_offline("cluster attach").is(0, &[]);
+    successor
+}
+
+/// Regression: it waited, and took over with its old data at the next outage of the successor.
+#[test]
+fn an_attached_original_is_detached_again_while_its_successor_runs() {
+    for set in [1, 0] {
+        let mut live = Live::with(Security::Keys);
+        let mut successor = replace_and_attach(&mut live, set);
+        let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
+        successor.serve();
+        original.serve();
+        assert!(original.health().contains(REPLACED), "{}", original.health());
+        assert!(put(original, key, "lost") >= 400);
+        successor.restart();
+        eventually(|| has(other, key, "later"));
+    }
+}
+
+#[test]
+fn attached_members_are_detached_again_while_a_restored_successor_runs() {
+    let mut live = Cluster::of(&[1, 3], &[]);
+    let key = live.key_of_set(2);
+    let mut successor = replace_by_copy(&mut live, &key);
+    successor.serve();
+    for member in &mut live[1..] {
+        member.run_offline("cluster attach").is(0, &[]);
+        member.spawn();
+    }
+    // The last member has no quorum.
+    eventually(|| live[1..].iter().filter(|member| member.health().contains("detached copy")).count() >= 2);
+    assert!(live[1..].iter().all(|member| put(member, &key, "lost") >= 400));
+    eventually(|| has(&live[0], &key, "later"));
+}
+
+#[test]
+fn an_original_on_a_new_disk_follows_its_restored_successor_or_is_read_only_once_attached() {
+    for is_attached in [false, true] {
+        let mut live = Cluster::of(&[1, 1], &[]);
+        let key = live.key_of_set(2);
+        let mut successor = replace_by_copy(&mut live, &key);
+        successor.serve();
+        live[1].data_dir = clone(&live[1].data_dir, "moved");
+        if is_attached {
+            attach(&mut live[1]);
+            assert!(put(&live[1], &key, "lost") >= 400 && live[1].health().contains(REPLACED));
+        } else {
+            starts_behind(&mut live[1], &successor, &key);
+        }
+    }
+}
+
+/// Regression: it obeyed the flag from before its promotion, and the cluster lost its writes.
+#[test]
+fn a_successor_does_not_follow_an_attached_original_that_the_cluster_has_not_accepted() {
+    for set in [1, 0] {
+        let mut live = Live::with(Security::Keys);
+        let mut successor = replace_and_attach(&mut live, set);
+        let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
+        // Nothing tells the original of its successor, and nothing accepts it.
+        other.kill();
+        original.serve();
+        successor.set_flags(&["--replica-of", &url(original)]).serve();
+        assert_eq!(successor.info("role"), "master");
+        other.serve();
+        eventually(|| has(other, key, "later") && original.health().contains(REPLACED));
+    }
+}
+
+/// Regression: it acknowledged writes as a detached copy, also after `cluster attach` with `--replica-of`.
+#[test]
+fn a_successor_whose_address_the_original_has_taken_is_read_only_and_obeys_replica_of_once_attached() {
+    for set in [1, 0] {
+        let mut live = Live::with(Security::Keys);
+        let mut successor = replace_and_attach(&mut live, set);
+        let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
+        std::mem::swap(&mut original.at, &mut successor.at);
+        original.serve();
+        eventually(|| put(other, key, "last") < 300);
+
+        let assert_read_only = |node: &Node| {
+            assert!(put(node, key, "lost") >= 400);
+            assert!(node.health().contains(REPLACED), "{}", node.health());
+        };
+        successor.set_flags(&[]).serve();
+        assert_read_only(&successor);
+        attach(&mut successor);
+        assert_read_only(&successor);
+
+        successor.set_flags(&["--replica-of", &url(original)]).restart();
+        successor.says("has no effect while this server is detached");
+        successor.kill();
+        successor.run_offline("cluster attach").is(0, &[]);
+        successor.serve();
+        eventually(|| successor.health().contains("--discard-after"));
+        assert!(has(other, key, "last"));
+    }
+}
+
+/// Regression: each startup waited ten seconds for its own answer.
+#[test]
+fn a_primary_at_the_address_of_its_replica_does_not_ask_itself() {
+    budget::reserve(2);
+    let site = Site::new();
+    let mut primary = site.start("primary", &[]);
+    let key = store_own_key(&primary);
+    let mut replica = site.start("replica", &["--replica-of", &url(&primary)]);
+    eventually(|| has(&replica, &key, "live"));
+    replica.kill();
+    primary.kill();
+    assert!(fs::read_to_string(primary.data_dir.join("ROLE")).unwrap().contains(&replica.http.to_string()));
+    primary.at = replica.at;
+    primary.serve();
+    assert!(!primary.output().contains("cannot ask"), "{}", primary.output());
+}
