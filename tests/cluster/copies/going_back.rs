@@ -2,6 +2,17 @@
 
 use super::*;
 
+/// Whether this very node runs as a replaced copy. Its verdict also quotes other nodes.
+fn is_replaced(node: &Node) -> bool {
+    node.json("/health")["checks"]["detached"].to_string().contains(REPLACED)
+}
+
+#[track_caller]
+fn ends_up_read_only(node: &Node, key: &str) {
+    eventually(|| is_replaced(node));
+    assert!(put(node, key, "lost") >= 400);
+}
+
 /// Replaces the node of `set`, and attaches the original after it was detached at the successor's address. Both end up stopped.
 fn replace_and_attach(live: &mut Live, set: usize) -> Node {
     let successor = replace_and_kill(live, set);
@@ -10,7 +21,7 @@ fn replace_and_attach(live: &mut Live, set: usize) -> Node {
     original.kill();
     let home = std::mem::replace(&mut original.at, successor.at);
     original.serve();
-    eventually(|| original.health().contains(REPLACED));
+    eventually(|| is_replaced(original));
     original.kill();
     original.at = home;
     original.run_offline("cluster attach").is(0, &[]);
@@ -26,8 +37,7 @@ fn an_attached_original_is_detached_again_while_its_successor_runs() {
         let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
         successor.serve();
         original.serve();
-        assert!(original.health().contains(REPLACED), "{}", original.health());
-        assert!(put(original, key, "lost") >= 400);
+        ends_up_read_only(original, key);
         successor.restart();
         eventually(|| has(other, key, "later"));
     }
@@ -44,8 +54,9 @@ fn attached_members_are_detached_again_while_a_restored_successor_runs() {
         member.spawn();
     }
     // The last member has no quorum.
-    eventually(|| live[1..].iter().filter(|member| member.health().contains("detached copy")).count() >= 2);
-    assert!(live[1..].iter().all(|member| put(member, &key, "lost") >= 400));
+    let detached = || live[1..].iter().filter(|member| is_replaced(member));
+    eventually(|| detached().count() >= 2);
+    assert!(detached().all(|member| put(member, &key, "lost") >= 400));
     eventually(|| has(&live[0], &key, "later"));
 }
 
@@ -59,7 +70,7 @@ fn an_original_on_a_new_disk_follows_its_restored_successor_or_is_read_only_once
         live[1].data_dir = clone(&live[1].data_dir, "moved");
         if is_attached {
             attach(&mut live[1]);
-            assert!(put(&live[1], &key, "lost") >= 400 && live[1].health().contains(REPLACED));
+            ends_up_read_only(&live[1], &key);
         } else {
             starts_behind(&mut live[1], &successor, &key);
         }
@@ -79,7 +90,7 @@ fn a_successor_does_not_follow_an_attached_original_that_the_cluster_has_not_acc
         successor.set_flags(&["--replica-of", &url(original)]).serve();
         assert_eq!(successor.info("role"), "master");
         other.serve();
-        eventually(|| has(other, key, "later") && original.health().contains(REPLACED));
+        eventually(|| has(other, key, "later") && is_replaced(original));
     }
 }
 
@@ -94,14 +105,10 @@ fn a_successor_whose_address_the_original_has_taken_is_read_only_and_obeys_repli
         original.serve();
         eventually(|| put(other, key, "last") < 300);
 
-        let assert_read_only = |node: &Node| {
-            assert!(put(node, key, "lost") >= 400);
-            assert!(node.health().contains(REPLACED), "{}", node.health());
-        };
         successor.set_flags(&[]).serve();
-        assert_read_only(&successor);
+        ends_up_read_only(&successor, key);
         attach(&mut successor);
-        assert_read_only(&successor);
+        ends_up_read_only(&successor, key);
 
         successor.set_flags(&["--replica-of", &url(original)]).restart();
         successor.says("has no effect while this server is detached");
