@@ -87,7 +87,7 @@ impl History {
         let (name, _) = extras.successor.as_ref().filter(|(_, term)| is_later(*term))?;
         let named = Address::named(name, at.host()).ok().filter(|named| !is_own(named))?;
         // The promotion may have been interrupted.
-        match ask(&named, key).await {
+        match ask(&named, key, is_own).await {
             Ok(answer) => answer
                 .is_some_and(|(status, _)| self.is_older_than(&status) && !status.is_independent())
                 .then_some(named),
@@ -153,7 +153,7 @@ pub(super) async fn ask_all(
     let ask = async |at: Address| {
         let unknown =
             |why: &NoReply| tracing::info!("this server cannot ask {at} whether it was promoted: {why}");
-        let (status, extras) = ask(&at, key).await.inspect_err(unknown).ok()??;
+        let (status, extras) = ask(&at, key, is_own).await.inspect_err(unknown).ok()??;
         // A replica may have been told to follow this node, although it cannot.
         Some(match extras.head_of(&at, &status).filter(|head| own.is_older_than(&status) && !is_own(head)) {
             // The successor that this replica names may have been replaced in turn.
@@ -161,9 +161,7 @@ pub(super) async fn ask_all(
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
         })
     };
-    // A primary that has moved to the address of a replica would wait for its own startup.
-    let others = replicas.into_iter().filter(|at| !is_own(at));
-    let (mut answers, mut followed) = (FuturesUnordered::from_iter(others.map(ask)), None);
+    let (mut answers, mut followed) = (FuturesUnordered::from_iter(replicas.into_iter().map(ask)), None);
     while let Some(answer) = answers.next().await {
         match answer.unwrap_or_default() {
             (Some(successor), _) => return Some(successor),
@@ -181,8 +179,12 @@ async fn is_other_copy(node: &Node, at: Option<Address>, key: Option<&PeerKey>) 
         .is_ok_and(|(status, extras)| status.is_independent() && extras.run_id != node.run_id())
 }
 
-/// `None` if the node has no data.
-async fn ask(at: &Address, key: Option<&PeerKey>) -> Result<Option<(Status, Extras)>, NoReply> {
+/// `None` if the node has no data, or `is_own`.
+async fn ask(
+    at: &Address,
+    key: Option<&PeerKey>,
+    is_own: &dyn Fn(&Address) -> bool,
+) -> Result<Option<(Status, Extras)>, NoReply> {
     let peer = Peer::new(at.clone(), key.cloned()).with_connect_deadline(CONNECTS_WITHIN);
     let begun = Instant::now();
     loop {
@@ -192,6 +194,8 @@ async fn ask(at: &Address, key: Option<&PeerKey>) -> Result<Option<(Status, Extr
             }
             Ok(answer) => return Ok(Some(answer)),
             Err(NotReady(why)) if why.contains(WAITS_FOR_PRIMARY) => return Ok(None),
+            // A primary may have moved to the address of a replica. `is_own` blocks on DNS, so it needs an answer first.
+            Err(NotReady(_) | Refused(_)) if is_own(at) => return Ok(None),
             Err(why @ NotReady(_)) => (why, STARTS_WITHIN),
             Err(why @ Refused(_)) => (why, NOTICE_WITHIN),
             Err(why @ Lost(_)) => (why, GONE_AFTER),
@@ -209,6 +213,14 @@ mod tests {
 
     use super::*;
     use crate::replication::limits::Limits;
+
+    /// The look-up of a host name blocks, and has no deadline.
+    #[tokio::test]
+    async fn a_starting_primary_does_not_compare_its_address_with_that_of_a_silent_replica() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let (own, replica) = (History { data_set: [1; 16], term: 0 }, silent.to_string().parse().unwrap());
+        assert_eq!(ask_all(own, vec![replica], None, &|at| panic!("{at} was looked up")).await, None);
+    }
 
     #[test]
     fn a_successor_has_the_same_data_and_was_promoted_later() {
