@@ -23,7 +23,7 @@ use crate::{
         role::{Decision, origin::Origin},
     },
     replication::{
-        failover::{History, Primary, WAITS_FOR_PRIMARY, is_same},
+        failover::{History, Primary, WAITS_FOR_PRIMARY},
         follower::{Limits, Status, last_in_common},
         link,
         peer::Peer,
@@ -126,7 +126,8 @@ fn is_of_this_machine(ip: IpAddr) -> bool {
 /// it has no data to serve before that.
 ///
 /// # Errors
-/// `Io` or `Unsupported` if the directory cannot be read; `InvalidArgument` if the primary refuses this node.
+/// `Io` or `Unsupported` if the directory cannot be read; `InvalidArgument` if the primary refuses this node, or if it is unclear
+/// whether an attached directory is to follow or to take over.
 pub(super) fn opening(
     settings: &ServerSettings,
     http: &TcpListener,
@@ -139,24 +140,34 @@ pub(super) fn opening(
     }
     let (vfs, data_dir) = (&*components.vfs, &settings.engine.data_dir);
     let runtime = tool::runtime()?;
-    let decision = Decision::load(vfs, data_dir)?;
-    // The flag may name the old primary in another way than `ROLE` does.
-    let known = |flag| decision.left.as_ref().filter(|left| is_same(left, flag)).unwrap_or(flag);
-    let flag = settings.peers.replica_of.as_ref().map(known);
+    let (mut decision, flag) = (Decision::load(vfs, data_dir)?, settings.peers.replica_of.as_ref());
+    let outdated = flag.filter(|flag| decision.predates_promotion(flag, vfs, data_dir));
+    // The flag may name the old primary in another way than `ROLE` does, or name an earlier one.
+    decision.left = outdated.cloned().or(decision.left);
+    // With `cluster attach` the flag may also be meant, and ignoring it would begin a takeover.
+    let is_attached = outdated.is_some()
+        && decision.left_knows
+        && Origin::find(&components.vfs, data_dir, None)? == Origin::Attached;
     let is_overtaken = |left: &Address| {
         let peer = Peer::new(left.clone(), key.clone());
         let answer = runtime
             .block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await });
         let Ok(Ok((status, extras))) = answer else { return false };
-        status.is_primary()
-            && !extras.awaits_cluster
-            && History::of(components.vfs.clone(), data_dir)
-                .and_then(|own| own.compare(&status))
-                .is_some_and(Ordering::is_le)
+        let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
+        !extras.awaits_cluster
+            && match is_attached {
+                true => status.is_primary() || !status.members.is_empty(),
+                false => status.is_primary() && order().is_some_and(Ordering::is_le),
+            }
     };
-    let primary = match flag.filter(|flag| decision.left.as_ref() == Some(flag)) {
+    let primary = match outdated {
         // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
         Some(left) if is_overtaken(left) => left.clone(),
+        Some(left) if is_attached => {
+            let what = "this directory was promoted and attached, and its old primary does not serve: to follow that node, start it \
+                        first; to replace it, leave out --replica-of";
+            return Err(Error::invalid(format!("{what}, got={left}")));
+        }
         _ => match decision.primary(flag) {
             Some(primary) => primary,
             None => {

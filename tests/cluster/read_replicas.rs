@@ -110,6 +110,43 @@ fn a_read_replica_that_restarts_while_its_member_is_down_follows_another_one() {
     replica.insist("GET", "/v1/keys/after", b"");
 }
 
+/// Regression: it ignored only a flag that named the last member that it had tried, and otherwise stopped taking writes.
+#[test]
+fn a_promoted_replica_of_a_set_stays_the_primary_with_its_old_flag() {
+    let mut set = Cluster::set(&[]);
+    let mut replica = replica_of(&set[0]);
+    set[0].kill();
+    set[1].insist("PUT", "/v1/keys/after", b"1");
+    replica.insist("GET", "/v1/keys/after", b"");
+    // The replica follows one of these two now.
+    set[1..].iter_mut().for_each(Node::kill);
+    replica.insist("POST", "/v1/promote", b"");
+    for _ in 0..2 {
+        replica.restart();
+        assert_eq!(replica.info("role"), "master");
+    }
+}
+
+#[test]
+fn a_replica_that_was_pointed_elsewhere_and_promoted_stays_the_primary_with_its_old_flag() {
+    budget::reserve(3);
+    let mut primary = Site::new().start("primary", &[]);
+    let (first, mut second) = (replica_of(&primary), replica_of(&primary));
+    primary.kill();
+    first.insist("POST", "/v1/promote", b"");
+    assert_eq!(second.say(&format!("REPLICAOF 127.0.0.1 {}", first.resp.port())), "+OK");
+    first.insist("PUT", "/v1/keys/after", b"1");
+    second.insist("GET", "/v1/keys/after", b"");
+    second.insist("POST", "/v1/promote", b"");
+    second.restart();
+    assert_eq!(second.info("role"), "master");
+
+    // The same flag is a new decision once the node has run without it.
+    second.set_flags(&[]).restart();
+    second.set_flags(&["--replica-of", &primary.url()]).restart();
+    assert_eq!(second.info("role"), "slave");
+}
+
 #[test]
 fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_promoted() {
     let mut set = Cluster::set(&[]);

@@ -33,7 +33,7 @@ use crate::{
     },
     replica_set::{self, driver::Start, healing::Healing},
     replication::{
-        failover::{Primary, Search, is_same, log_successor},
+        failover::{Primary, Search, log_successor},
         follower::{Status, last_in_common},
         peer::Peer,
     },
@@ -159,8 +159,10 @@ impl Startup<'_> {
             return Ok(Origin::Original);
         }
         // The flag is outdated if it names an old primary that this node would inform of its promotion.
-        let is_outdated =
-            |flag: &Address| decision.uninformed_primary().is_some_and(|left| is_same(left, flag));
+        let is_outdated = |flag: &Address| {
+            !decision.left_knows
+                && decision.predates_promotion(flag, &*self.vfs, &self.settings.engine.data_dir)
+        };
         let may_follow = decision.is_follower()
             || self.settings.peers.replica_of.as_ref().is_some_and(|flag| !is_outdated(flag));
         let origin = if may_follow && origin == Origin::Attached { Origin::Original } else { origin };
@@ -198,6 +200,9 @@ impl Startup<'_> {
             }
         }
         // A full disk must not prevent a restart.
+        if let Err(error) = node.topology().remember_flag(self.settings.peers.replica_of.clone()) {
+            tracing::warn!("after a promotion, this server may obey an outdated --replica-of: {error}");
+        }
         if let Err(error) = origin.save(&*self.vfs, node.data_dir(), self.socket().as_deref()) {
             tracing::warn!("a copy of this directory may not be recognised as one: {error}");
         }

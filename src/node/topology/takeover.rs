@@ -216,7 +216,7 @@ impl Topology {
     }
 
     /// Whether `takeovers` has one of this set that this node's map lacks. Then returns whether this node's history has its run.
-    fn later_takeover(&self, takeovers: &Takeovers) -> Option<bool> {
+    pub(crate) fn later_takeover(&self, takeovers: &Takeovers) -> Option<bool> {
         let own = self.placement()?;
         let (_, run) = takeovers.get(&own.own).filter(|(epoch, _)| *epoch > own.map.epoch)?;
         Some(self.storage.engine.runs().iter().any(|(id, _)| shorten(*id) == *run))

@@ -183,7 +183,11 @@ impl Asker<'_> {
         if self.node.role() != Role::Primary || !self.node.topology().awaits_cluster() {
             return false;
         }
-        let listed = listed_in_place(self.own, its);
+        // The successor may have the addresses that this node's map lists.
+        let listed = match self.node.topology().later_takeover(&view.takeovers) {
+            Some(false) => its.map.nodes(self.own.own).iter().map(|node| node.http.clone()).collect(),
+            _ => listed_in_place(self.own, its),
+        };
         let Ok(data_set) = self.node.engine().data_set().map(|own| show_id(own.id)) else { return false };
         // This node may be listed by the name of a proxy, but it awaits the cluster.
         let serves = async |at: &Address| {

@@ -120,6 +120,67 @@ fn a_successor_whose_address_the_original_has_taken_is_read_only_and_obeys_repli
     }
 }
 
+/// Regression: it ignored the flag, and took over with its old data.
+#[test]
+fn an_attached_successor_with_replica_of_refuses_to_start_while_the_original_is_down() {
+    let mut live = Live::with(Security::Keys);
+    let mut successor = replace_and_attach(&mut live, 1);
+    let (key, [other, original]) = (&live.keys[1], live.sets.get_disjoint_mut([0, 1]).unwrap());
+    original.serve();
+    eventually(|| put(other, key, "last") < 300);
+    original.kill();
+    successor.run_offline("cluster attach").is(0, &[]);
+    successor.refused().is(2, &["leave out --replica-of"]);
+    original.serve();
+    successor.serve();
+    eventually(|| successor.health().contains("--discard-after"));
+    eventually(|| has(other, key, "last"));
+}
+
+/// Regression: it ignored the flag if the old set was in a lower term.
+#[test]
+fn an_attached_successor_follows_any_member_of_the_set_that_the_cluster_has_gone_back_to() {
+    let mut live = Cluster::of(&[1, 3], &[]);
+    let key = live.key_of_set(2);
+    let mut successor = live.site.start("successor", &["--replica-of", &url(&live[1])]);
+    eventually(|| put(&live[0], &key, "live") < 300 && has(&successor, &key, "live"));
+    live[1..].iter_mut().for_each(Node::kill);
+    successor.insist("POST", "/v1/promote", b"");
+    eventually(|| put(&live[0], &key, "later") < 300);
+    wait_for_end_of_promotion(&successor);
+    successor.kill();
+    for member in &mut live[1..] {
+        member.run_offline("cluster attach").is(0, &[]);
+        member.spawn();
+    }
+    live[1..].iter_mut().for_each(Node::wait_serving);
+    eventually(|| put(&live[0], &key, "last") < 300);
+    successor.run_offline("cluster attach").is(0, &[]);
+    successor.serve();
+    eventually(|| successor.health().contains("--discard-after"));
+    assert!(has(&live[0], &key, "last"));
+}
+
+/// Regression: it looked only for a successor at other addresses, and took over at the next outage of this one.
+#[test]
+fn an_attached_original_is_detached_again_while_a_successor_runs_at_its_old_address() {
+    let mut live = Cluster::of(&[1, 1], &[]);
+    let key = live.key_of_set(2);
+    let mut successor = live.site.node(restore(&live[1], ""), &[]);
+    live[1].kill();
+    std::mem::swap(&mut live[1].at, &mut successor.at);
+    attach(&mut successor);
+    eventually(|| put(&live[0], &key, "later") < 300);
+    // The original does not see its successor at its startup, and nothing accepts it.
+    successor.kill();
+    live[0].kill();
+    attach(&mut live[1]);
+    successor.serve();
+    live[0].serve();
+    ends_up_read_only(&live[1], &key);
+    eventually(|| has(&live[0], &key, "later"));
+}
+
 /// Regression: each startup waited ten seconds for its own answer.
 #[test]
 fn a_primary_at_the_address_of_its_replica_does_not_ask_itself() {

@@ -9,7 +9,7 @@ use emberkeep_client::Address;
 use emberkeep_storage::vfs::Vfs;
 use serde::{Deserialize, Serialize};
 
-use super::{Decision, REPLICAS_MAX, Topology, load, save};
+use super::{Decision, REPLICAS_MAX, Topology, is_same, load, save};
 use crate::node::{configuration::upgrade::FORMAT_OPERATIONS, error::Result};
 
 /// The nodes that a read replica asks before a promotion.
@@ -41,6 +41,9 @@ pub(crate) struct StoredSources {
     pub sources: Option<Sources>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     successor: Option<Successor>,
+    /// The address in `--replica-of` at the last startup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    flag: Option<Address>,
 }
 
 impl StoredSources {
@@ -50,7 +53,25 @@ impl StoredSources {
     }
 }
 
+impl Decision {
+    /// Whether `--replica-of` with this address dates from before the promotion of this directory. By then the replica may have
+    /// followed another member of its set, or an order of `REPLICAOF`.
+    pub(crate) fn predates_promotion(&self, flag: &Address, vfs: &dyn Vfs, data_dir: &Path) -> bool {
+        self.left.as_ref().is_some_and(|left| {
+            is_same(left, flag) || StoredSources::load(vfs, data_dir).flag.as_ref() == Some(flag)
+        })
+    }
+}
+
 impl Topology {
+    /// Records `--replica-of` for [`Decision::predates_promotion`].
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn remember_flag(&self, flag: Option<Address>) -> Result<()> {
+        self.update_stored(|known| known.flag = flag)
+    }
+
     /// The sources of this read replica, if they are known.
     pub(crate) fn sources(&self) -> Option<Sources> {
         self.sources.lock().sources.clone()
