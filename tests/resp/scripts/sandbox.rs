@@ -65,6 +65,25 @@ fn the_scripts_of_a_transaction_share_its_time_limit() {
 }
 
 #[test]
+fn a_protected_call_returns_more_results_than_its_frame_holds() {
+    let server = Node::start(&["--memory-only"]);
+    let mut client = server.connect();
+    for protect in ["pcall", "xpcall"] {
+        let mut results = |body: &str| {
+            let call = format!("{protect}(function() {body} end, function(why) return why end)");
+            let script =
+                format!("local all = {{{call}}} return tostring(all[1]) .. ' ' .. #all .. ' ' .. all[#all]");
+            eval(&mut client, &script)
+        };
+        for count in (1..=50).chain([5000]) {
+            let got = results(&format!("return ('x'):rep({count}):byte(1, -1)"));
+            assert!(got.contains(&format!("true {} 120", count + 1)), "{protect}: {got}");
+        }
+        assert!(results("error('no', 0)").contains("false 2 no"), "{protect}");
+    }
+}
+
+#[test]
 fn a_lack_of_memory_in_a_coroutine_cannot_be_caught() {
     let server = Node::start(&["--memory-only", "--script-memory", "16MiB", "--script-time", "60s"]);
     let mut client = server.connect();
