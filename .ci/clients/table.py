@@ -19,7 +19,7 @@ PATIENCE = 120
 
 def clients(place):
     """Name and command of each client, in the order of the table."""
-    python, node = place / "venv/bin/python", place / "venv/bin/node"
+    python, node = place / "venv/bin/python", "node"
     yield "redis-cli", [HERE / "redis-cli"]
     yield "redis-benchmark", [HERE / "redis-benchmark"]
     for name in (

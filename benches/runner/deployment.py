@@ -16,7 +16,17 @@ from pathlib import Path
 
 from servers import Connection, Server, answers
 
-from .setup import HAPROXY, ROOT, TARGET, TOOLS, VALKEY, Failed, Options, Setup, output_of
+from .setup import (
+    HAPROXY,
+    ROOT,
+    TARGET,
+    TOOLS,
+    VALKEY,
+    Failed,
+    Options,
+    Setup,
+    output_of,
+)
 
 STARTUP_SECONDS = 60
 

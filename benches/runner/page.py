@@ -13,7 +13,7 @@ from .results import Result
 from .setup import ROOT, TARGET, TOOLS, VALKEY, Options, output_of
 
 DOCS = ROOT / "docs"
-BLOCK = re.compile(r"(<!-- run\.py: (\S+) -->\n).*?(?=<!-- end -->)", re.S)
+BLOCK = re.compile(r"(<!-- run\.py: (\S+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 
 def update(directory: Path, order: list[str], measured: dict[str, Result]) -> None:

@@ -82,7 +82,7 @@ class ControlPlane:
     def error_of(self, line: str, *more: object) -> str:
         """Runs kubectl, and returns its error or warning, if any."""
         command = ["kubectl", "--kubeconfig=kubeconfig", "--cache-dir=cache", "--warnings-as-errors", *line.split(), *map(str, more)]
-        done = subprocess.run(command, cwd=self.site.path, capture_output=True, text=True)
+        done = subprocess.run(command, cwd=self.site.path, capture_output=True, text=True, check=False)
         return f"exit code {done.returncode}: {done.stderr}" if done.returncode else ""
 
     def kubectl(self, line: str, *more: object) -> None:

@@ -19,8 +19,8 @@ PORTS = [first + node for first in (6379, 7379, 8080) for node in range(3)]
 
 def read_examples(page: Path) -> list[tuple[str, str]]:
     """Returns each command with its expected output."""
-    text = "".join(re.findall(r"^```console\n(.*?)^```", page.read_text(), re.M | re.S))
-    examples = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.M)
+    text = "".join(re.findall(r"^```console\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL))
+    examples = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE)
     assert examples, f"{page} has no examples"
     return examples
 
@@ -53,7 +53,7 @@ def check(site: Site, examples: list[tuple[str, str]]) -> None:
         output = (site.path / f"{number}.out").read_text().strip()
         assert code == 0, f"exit code {code}: {output}"
         pattern = ".*".join(map(re.escape, expected.strip().split("…")))
-        assert re.fullmatch(pattern, output, re.S), f"expected {expected.strip()!r}, got {output!r}"
+        assert re.fullmatch(pattern, output, re.DOTALL), f"expected {expected.strip()!r}, got {output!r}"
 
 
 def main() -> None:

@@ -19,6 +19,7 @@ import shutil
 import subprocess
 import sys
 import threading
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -231,7 +232,7 @@ class Pod:
 
     def wait_for(self, *probes: str) -> None:
         for probe in probes:
-            until(lambda: self.passes(probe), f"the {probe} of {self.name}", PATIENCE)
+            until(partial(self.passes, probe), f"the {probe} of {self.name}", PATIENCE)
 
     def ask(self, method: str, path: str, body: str | None = None) -> tuple[int, bytes]:
         headers = {"Authorization": f"Bearer {ADMIN_KEY}"}
@@ -282,16 +283,19 @@ def check_start(cluster: Cluster) -> None:
         pod.wait_for("startupProbe", "livenessProbe", "readinessProbe")
     until(lambda: first.put("greeting"), "a write to the set", PATIENCE)
     for pod in cluster.pods:
-        until(lambda: pod.has("greeting"), f"the first write to reach {pod.name}", PATIENCE)
+        until(partial(pod.has, "greeting"), f"the first write to reach {pod.name}", PATIENCE)
     members = {node["id"]: node["url"] for node in json.loads(first.ask("GET", "/cluster/status")[1])["nodes"]}
     assert members == {pod.name: f"http://{pod.host}:{cluster.manifest.port('http')}" for pod in cluster.pods}, members
 
 
 def check_redis_clients(cluster: Cluster) -> None:
+    def takes_write(pod: Pod) -> bool:
+        reply: object = redis(pod.address, cluster.manifest.port("primary"), "SET by-service yes")
+        return reply == "OK"
+
     for pod in cluster.pods:
-        until(lambda: cluster.primary(pod), f"{pod.name} to name a primary to Redis clients", PATIENCE)
-        port = cluster.manifest.port("primary")
-        until(lambda: redis(pod.address, port, "SET by-service yes") == "OK", f"a Redis write through {pod.name}", PATIENCE)
+        until(partial(cluster.primary, pod), f"{pod.name} to name a primary to Redis clients", PATIENCE)
+        until(partial(takes_write, pod), f"a Redis write through {pod.name}", PATIENCE)
 
 
 def check_rolling_restart(cluster: Cluster) -> list[str]:

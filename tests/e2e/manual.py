@@ -13,6 +13,7 @@ import re
 import sys
 import time
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,7 @@ def read_blocks() -> dict[tuple[str, str], list[list[str]]]:
     blocks: dict[tuple[str, str], list[list[str]]] = {}
     for page in PAGES:
         heading = ""
-        for match in re.finditer(r"^#+ ([^\n:]*)|^ *```(\w+)\n(.*?)```", Path(f"docs/{page}.md").read_text(), re.M | re.S):
+        for match in re.finditer(r"^#+ ([^\n:]*)|^ *```(\w+)\n(.*?)```", Path(f"docs/{page}.md").read_text(), re.MULTILINE | re.DOTALL):
             heading = match[1] or heading
             if match[2] in ("sh", "cron"):
                 lines = [line.strip().removeprefix("*/5 * * * *  /usr/bin/") for line in match[3].strip().splitlines()]
@@ -96,13 +97,19 @@ def begin(name: str) -> None:
 
 
 def write(port: int, value: str) -> None:
+    def is_written(key: str) -> bool:
+        return ask(port, f"/v1/keys/{key}", "PUT", value) is not None
+
     for key in KEYS:
-        until(lambda: ask(port, f"/v1/keys/{key}", "PUT", value) is not None, f"a write of {key}")
+        until(partial(is_written, key), f"a write of {key}")
 
 
 def expect(port: int, value: str) -> None:
+    def has_value(key: str) -> bool:
+        return ask(port, f"/v1/keys/{key}") == value
+
     for key in KEYS:
-        until(lambda: ask(port, f"/v1/keys/{key}") == value, f"{key}={value} on {port}")
+        until(partial(has_value, key), f"{key}={value} on {port}")
 
 
 def status(port: int) -> Any:

@@ -37,7 +37,4 @@ async function serve(tag) {
   }
 }
 
-// The test can kill only the launcher of Node.js.
-const launcher = process.ppid;
-setInterval(() => process.ppid !== launcher && process.exit(), 20);
 await Promise.all([..."abcdefgh"].map(serve));

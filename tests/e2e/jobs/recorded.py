@@ -22,7 +22,7 @@ def produce(enqueue: Callable[[int], object], pause: float) -> None:
     for number in itertools.count():
         try:
             enqueue(number)
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - each queue library has errors of its own
             print(number, repr(error), file=sys.stderr)
         else:
             record(number)

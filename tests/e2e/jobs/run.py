@@ -195,7 +195,7 @@ class Library:
         self.name, self.restarts, site = name, 0, servers.site
         self.acknowledged, self.ran = site.path / f"{name}.acknowledged", site.path / f"{name}.ran"
         others: dict[str, list[object]] = {
-            "bullmq": [clients / "venv/bin/node", clients / "node/jobs_bullmq.mjs"],
+            "bullmq": ["node", clients / "node/jobs_bullmq.mjs"],
             "sidekiq": ["ruby", HERE / "sidekiq_.rb"],
         }
         command = others.get(name, [sys.executable, "-B", HERE / f"{name}_.py"])

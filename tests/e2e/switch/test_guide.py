@@ -19,7 +19,7 @@ KEY = "0123456789abcdef0123"
 
 @pytest.mark.parametrize("product", ["redis8", "valkey"])
 def test_the_switch_and_the_way_back_lose_no_write_through_kills_failovers_and_restarts(site, product):
-    save_users, follow, verify, cut_over, stop_writes, copy = re.findall(r"```sh\n(.*?)\n *```", GUIDE, re.S)
+    save_users, follow, verify, cut_over, stop_writes, copy = re.findall(r"```sh\n(.*?)\n *```", GUIDE, re.DOTALL)
     rules = re.findall(r"```text\n(.*?)\n```", GUIDE)[0] + " " + re.findall(r"way back also needs `(.*?)`", GUIDE)[0]
     old = Group(site, product, f"user shop on >s3cret ~* &* +@all -@admin\nuser mover on >pw {rules}")
     old.settle()("FUNCTION LOAD", "#!lua name=early\nredis.register_function('early', function() return 1 end)")
@@ -47,7 +47,7 @@ def test_the_switch_and_the_way_back_lose_no_write_through_kills_failovers_and_r
         (site.path / "next").rename(site.path / "port")
 
     point_at(old.primary())
-    site.run(f"{CLIENTS}/venv/bin/node {shutil.copy(HERE / 'load.mjs', CLIENTS / 'node/switch_load.mjs')}")
+    site.run(f"node {shutil.copy(HERE / 'load.mjs', CLIENTS / 'node/switch_load.mjs')}")
     until(lambda: recorded("ran") and recorded("consumed"))
     tool = step(follow)
     for _ in range(2):

@@ -172,7 +172,7 @@ def test_replicas_with_certificates_for_names_are_fenced_or_stop_the_cut_over(si
     replica = site.redis("redis7", f"{tls} {ports[1]} --replicaof 127.0.0.1 {ports[0]} --replica-announce-ip 127.0.0.2")
     until(lambda: "state=online" in old.client()("INFO"))
     old.url = f"rediss://localhost:{ports[0]}"
-    new, tool = following(site, old)
+    new, _ = following(site, old)
     site.tool(old, new, "--cut-over").ends(5, "--redis-node")
     replica.client().ok("CONFIG SET replica-announce-ip ''; CLIENT KILL TYPE master")
     until(lambda: "ip=127.0.0.1,port=" + str(ports[1]) in old.client()("INFO"))

@@ -24,7 +24,7 @@ impl Jobs {
         let script = clients.join("node/jobs_cluster.mjs");
         fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/jobs/cluster.mjs"), &script).unwrap();
         let process = Process::start(
-            Command::new(clients.join("venv/bin/node"))
+            Command::new("node")
                 .current_dir(cluster.site.dir())
                 .env("NODE_EXTRA_CA_CERTS", &PEM[0])
                 .arg(script)

@@ -19,7 +19,7 @@ fn main() -> RedisResult<()> {
         messages(&mut con, &mut client.get_connection()?)?;
     }
     println!(
-        "redis-rs | 1.8.1 | RESP2 and RESP3: strings, errors, pipelines, transaction, scan, Script, pub/sub"
+        "redis-rs | 1.8.6 | RESP2 and RESP3: strings, errors, pipelines, transaction, scan, Script, pub/sub"
     );
     Ok(())
 }
