@@ -4,7 +4,7 @@
 #   docker run -p 127.0.0.1:8080:8080 -v emberkeep:/data emberkeep --insecure-no-auth
 #
 # deploy/README.md says how to run it with a key, and describes the variant `--target redis`.
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \

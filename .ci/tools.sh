@@ -10,7 +10,7 @@ declare -A packages_of=(
   [browser]='python3:python3 chromium:chromium'
   [clients]='redis-cli:redis-tools redis-server:redis-server python3-venv ruby-sidekiq'
   [conventions]='curl:curl openssl:openssl python3-venv'
-  [dashboard]='python3:python3 chromium:chromium chromedriver:chromium-driver npm:npm'
+  [dashboard]='python3:python3 chromium:chromium chromedriver:chromium-driver'
   [differential]='redis-server:redis-server'
   [full]='mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs'
   [fuzz]='c++:g++'
@@ -37,7 +37,7 @@ declare -A conda_packages_of=(
   [control_plane]='kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16'
   [deny]='cargo-deny=0.19.0'
   [grpcurl]='grpcurl=1.9.3'
-  [macos]='rust=1.96.0 rust-std-aarch64-apple-darwin=1.96.0 zig=0.15.2'
+  [macos]='zig=0.15.2'
   [redis8]='redis-server=8.8.0'
   [s3]='seaweedfs=4.18'
   [valkey9]='valkey-server=9.1.0'
@@ -45,7 +45,6 @@ declare -A conda_packages_of=(
 
 # Debian systems in directories of their own, as arguments of mmdebstrap. They leave the packages of this machine alone.
 declare -A debian_roots_of=(
-  [cross]='--variant=extract --architectures=amd64,arm64 --include=rustc-web,libstd-rust-web-dev:arm64 bookworm'
   [guest]='--variant=apt --include=systemd-sysv,dbus,linux-image-cloud-amd64,tiny-initramfs,adduser,curl,redis-server
     --include=docker.io,docker-cli,docker-buildx,docker-compose trixie'
   [image_base]='--variant=apt --include=redis-tools,ca-certificates --chrooted-customize-hook="userdel redis" bookworm'
@@ -55,7 +54,7 @@ declare -A debian_roots_of=(
 # The packages of PyPI, by their virtual environment.
 declare -A python_packages_of=(
   [openapi]='schemathesis==4.32.5 openapi-python-client==0.29.1'
-  [python]='ruff==0.14.0 mypy==1.18.2'
+  [python]='ruff==0.17.8 mypy==2.5.0'
 )
 
 # install_for <step…>

@@ -11,6 +11,8 @@ mod key;
 use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{Background, Components, Engine, ErrorKind, Settings, Write, vfs::Vfs};
+// Cargo.toml says why this is a dependency.
+use zerofrom_derive as _;
 
 pub use self::key::{KEY_LEN, key};
 use self::peer::Client;

@@ -157,7 +157,7 @@ impl Pages {
             NextPage::First => {}
             NextPage::At { cursor, version } => {
                 target = format!("{target}&cursor={}", percent_encoded(cursor.as_bytes()));
-                wanted = Some(format!("\"{version}\"")).filter(|_| !self.allows_changes);
+                wanted = (!self.allows_changes).then(|| format!("\"{version}\""));
             }
             NextPage::None => return Ok(None),
         }

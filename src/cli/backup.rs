@@ -12,7 +12,12 @@ use emberkeep_client::Address;
 use emberkeep_storage::{Clock, Lsn, PointInTime, SystemClock, UnixMillis};
 use futures_util::FutureExt;
 
-use super::{exit::Failed, node::print, peers, url::UrlFlag};
+use super::{
+    exit::Failed,
+    node::{print, show},
+    peers,
+    url::UrlFlag,
+};
 use crate::{
     config::{
         PeerSettings,
@@ -181,7 +186,9 @@ pub(super) fn backup(mut flags: BackupFlags) -> Result<ExitCode, Failed> {
         text +=
             &format!("{} backups can be restored, from {} to {}\n", points.len(), time(*first), time(*last));
     }
-    print(Ok(if flags.quiet { String::new() } else { text }))?;
+    if !flags.quiet {
+        show(&text);
+    }
     let gap = "the server pruned a part of its log that was not copied yet, so the backup has a gap: back up more often, or start \
                the server with a larger --replica-log";
     let earlier = "the server runs an earlier release, which does not say whether it is current; of a cluster only its own set is copied";

@@ -10,7 +10,11 @@ use clap::{Args, Subcommand};
 use emberkeep_client::Address;
 use emberkeep_storage::{Components, Settings, holds_data, vfs::Vfs, vfs::os::OsVfs};
 
-use super::{exit::Failed, node::print, url::UrlFlag};
+use super::{
+    exit::Failed,
+    node::{print, show},
+    url::UrlFlag,
+};
 use crate::{
     node::{
         error::{Code, Error, Result},
@@ -175,7 +179,7 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
                 Ok(status) => status,
                 Err(error) => return print(Err(error)),
             };
-            print(Ok(text))?;
+            show(&text);
             return Ok(if has_primary { ExitCode::SUCCESS } else { ExitCode::from(NO_PRIMARY) });
         }
         Cluster::Add { node } => cluster::add(&url, &node),

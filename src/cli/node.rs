@@ -69,7 +69,11 @@ pub(super) fn print(done: Result<String>) -> Result<ExitCode, Failed> {
         Code::Io => Failed::unreachable(error),
         _ => error.into(),
     })?;
-    // A closed stdout is not an error: the request has succeeded.
-    io::stdout().write_all(text.as_bytes()).ok();
+    show(&text);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Writes to stdout. A closed stdout is not an error: the request has succeeded.
+pub(super) fn show(text: &str) {
+    io::stdout().write_all(text.as_bytes()).ok();
 }

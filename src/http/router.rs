@@ -3,7 +3,6 @@
 use std::{
     cell::{RefCell, RefMut},
     collections::BTreeMap,
-    convert::Infallible,
 };
 
 use axum::{
@@ -47,7 +46,7 @@ pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
     })
 }
 
-type Stack = BoxService<Request, Response, Infallible>;
+type Stack = BoxService<Request, Response, !>;
 
 /// The services of `GET` and `PUT /v1/keys/…`, the same as in the router. The router copies the key and the service for
 /// each request, which shows in the CPU time of small ones, so HTTP/1.1 calls these two directly.

@@ -1,6 +1,6 @@
 //! Looks for another node that takes writes for the same data: before the promotion of a read replica, and after it.
 
-use std::{convert::Infallible, future::pending};
+use std::future::pending;
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::Role;
@@ -90,7 +90,7 @@ async fn announce(node: &Node, witnesses: impl Iterator<Item = Address>, key: Op
 }
 
 /// Makes `/health` of a promoted node warn while one of its former siblings was promoted too.
-pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infallible {
+pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> ! {
     let siblings = match node.topology().sources() {
         Some(sources) => sources.siblings,
         // Before format version 4, only the list of replicas survives a restart.
@@ -100,7 +100,7 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> Infall
         None => Vec::new(),
     };
     if siblings.is_empty() {
-        return pending().await;
+        pending::<!>().await;
     }
     loop {
         let followers = node.replication().read_replicas();

@@ -1,6 +1,6 @@
 //! A read replica learns its sources and siblings from the other nodes. `rivals` asks them around a promotion.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
@@ -73,7 +73,7 @@ pub(super) fn warn_unless_stored(outcome: error::Result<()>) {
 }
 
 /// Runs beside the stream of the log, because the other nodes and the format version change without ending that stream.
-pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
+pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> ! {
     node.replication().set_follows_itself(false);
     loop {
         if !node.is_member() {

@@ -1,7 +1,5 @@
 //! A read replica keeps the address of a promoted node, and names it to the old primary, which may return while that node is down.
 
-use std::convert::Infallible;
-
 use emberkeep_client::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -23,7 +21,7 @@ pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: 
 }
 
 /// Keeps the successor up to date while this node is to follow `followed`.
-pub(super) async fn watch(node: &Node, followed: &Address, key: Option<&PeerKey>) -> Infallible {
+pub(super) async fn watch(node: &Node, followed: &Address, key: Option<&PeerKey>) -> ! {
     loop {
         if !node.is_member() {
             let is_cut_off =

@@ -165,7 +165,7 @@ impl Client {
     /// Returns the seconds so far; 0 while it is busy.
     pub fn count_idle_second(&self) -> u64 {
         self.idle
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |seconds| seconds.checked_add(1))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |seconds| seconds.checked_add(1))
             .map_or(0, |before| before + 1)
     }
 

@@ -14,7 +14,7 @@ macro_rules! members {
     ($($($path:ident)::+: $(fields($($field:tt)+))? $(variants($($variant:ident)+))? $(items($($item:ident)+))?;)+) => {$(
         const _: () = {
             use $($path)::+ as Named;
-            let _ = |_value: &Named| {
+            let _members = |_value: &Named| {
                 $($(let _ = &_value.$field;)+)?
                 $($(let _ = matches!(_value, Named::$variant { .. });)+)?
                 $($(let _ = Named::$item;)+)?

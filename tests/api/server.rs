@@ -85,7 +85,7 @@ fn deadlines_are_in_the_time_of_the_node_after_the_clock_was_set() {
 
 #[test]
 fn a_transaction_is_sync_and_takes_errors_of_the_engine() {
-    let _: for<'a> fn(&'a Tx<'a>) -> &'a dyn Sync = |tx| tx;
+    let _is_sync: for<'a> fn(&'a Tx<'a>) -> &'a dyn Sync = |tx| tx;
     let node = open(components(&SimDisk::new(), &SimClock::new()));
     let error = node.add(Key::from(b""), 1, &mut Rests::default()).unwrap_err();
     assert!(matches!(error.into(), Refused::Error(error) if error.code() == Code::InvalidKey));

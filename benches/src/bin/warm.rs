@@ -179,5 +179,5 @@ fn snapshot(row: &Row, client: &mut Client) {
 fn read(path: &Path) -> Vec<u32> {
     let packed = fs::read(path).unwrap_or_else(|e| panic!("cannot read {}: {e}", path.display()));
     let bytes = zstd::decode_all(&packed[..]).expect("the trace is whole");
-    bytes.chunks_exact(4).map(|id| u32::from_le_bytes([id[0], id[1], id[2], id[3]])).collect()
+    bytes.as_chunks().0.iter().map(|id| u32::from_le_bytes(*id)).collect()
 }

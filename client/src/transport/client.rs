@@ -105,6 +105,7 @@ struct Connection {
 
 impl Connection {
     /// Closes the socket if the future is dropped before the reply begins. By itself hyper would first send the rest of its buffer.
+    #[expect(clippy::result_large_err, reason = "hyper's error returns the request, for a retry")]
     async fn send(
         &mut self,
         request: Request<Body>,

@@ -1,7 +1,5 @@
 //! `GET /v1/watch`: the events of `service::watch` as server-sent events (WHATWG HTML, section 9.2).
 
-use std::convert::Infallible;
-
 use axum::{
     body::Body,
     extract::{Request, State},
@@ -51,7 +49,7 @@ pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Re
             Ok(events) => piece.extend(events.into_iter().map(|event| format_event(event, is_event_source))),
             Err(error) => piece.push_str(&end(&error)),
         }
-        Ok::<_, Infallible>(piece)
+        Ok::<_, !>(piece)
     });
     Ok(stream(Body::from_stream(pieces)))
 }

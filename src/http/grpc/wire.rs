@@ -1,6 +1,6 @@
 //! The frames of gRPC. A frame is five bytes and a message: whether the message is compressed, its length, its bytes.
 
-use std::{convert::Infallible, future::ready};
+use std::future::ready;
 
 use axum::{body::Body, response::Response};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -106,7 +106,7 @@ pub(super) fn stream(
     let end =
         async move { Frame::trailers(if deadline.has_passed() { status::expired() } else { status::ok() }) };
     let frames = frames.take_until(deadline.passed()).chain(once(end));
-    Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
+    Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, !>))))
 }
 
 #[cfg(test)]

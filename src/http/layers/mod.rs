@@ -15,7 +15,7 @@ pub(super) mod envelope;
 pub(super) mod observe;
 pub(super) mod origin;
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use axum::{extract::Request, response::Response};
 use tower::{Layer, Service, layer::layer_fn, service_fn};
@@ -23,20 +23,16 @@ use tower::{Layer, Service, layer::layer_fn, service_fn};
 use super::endpoint::Endpoint;
 
 /// The result of a layer. It never fails, because errors are replies too.
-pub(super) type Reply = Result<Response, Infallible>;
+pub(super) type Reply = Result<Response, !>;
 
 /// A handler, or a layer with all that is inside it. It is always ready.
 pub(super) trait Next:
-    Service<Request, Response = Response, Error = Infallible, Future: Send + 'static>
-    + Clone
-    + Send
-    + Sync
-    + 'static
+    Service<Request, Response = Response, Error = !, Future: Send + 'static> + Clone + Send + Sync + 'static
 {
 }
 
 impl<S> Next for S where
-    S: Service<Request, Response = Response, Error = Infallible, Future: Send + 'static>
+    S: Service<Request, Response = Response, Error = !, Future: Send + 'static>
         + Clone
         + Send
         + Sync

@@ -94,7 +94,7 @@ fn encode(libraries: &[Library]) -> Result<Option<String>> {
     let compressed = zstd::bulk::compress(&json, 3).map_err(|e| Error::new(Code::Io, e.to_string()))?;
     match encode64(&compressed) {
         stored if stored.len() > STORED_LEN_MAX => Err(too_long(compressed.len(), STORED_LEN_MAX / 4 * 3)),
-        stored => Ok(Some(stored).filter(|_| !libraries.is_empty())),
+        stored => Ok((!libraries.is_empty()).then_some(stored)),
     }
 }
 

@@ -61,7 +61,7 @@ impl LeaderLease {
     /// Ends the leadership. Call it before another member may be elected. The engine may take long to step down, if its disk hangs.
     pub fn end(&self) {
         let next = |changes: u64| (changes % 2 == 1).then_some(changes + 1);
-        if self.changes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok() {
+        if self.changes.try_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok() {
             self.changed.send_replace(());
         }
     }

@@ -3,7 +3,7 @@
 //! The requests of one connection are answered one after the other, in the order in which they were sent. Connections do not
 //! wait for each other. So a caller uses one for heartbeats and another one for long requests.
 
-use std::{convert::Infallible, fmt, io, pin::Pin, sync::Arc};
+use std::{fmt, io, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use emberkeep_client::Address;
@@ -201,7 +201,7 @@ pub async fn answer_all(
     io: impl AsyncRead + AsyncWrite + Unpin,
     answer: &dyn Respond,
     memory: &Arc<Semaphore>,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let mut io = BufReader::new(io);
     loop {
         let Message { tag: kind, number, body, memory: _memory } =

@@ -111,7 +111,7 @@ pub fn payload_of(entry: &Entry, moment: Moment, len_max: usize) -> Result<Optio
         .map(|element| Element { deadline: element.deadline.map(|at| moment.to_system(at)), ..element });
     let dumped =
         payload::of_collection(collection.data_type(), elements, len_max).ok_or_else(|| too_long(len_max))?;
-    Ok(Some(dumped).filter(|_| !collection.is_empty()))
+    Ok((!collection.is_empty()).then_some(dumped))
 }
 
 fn restore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

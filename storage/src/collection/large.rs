@@ -51,7 +51,7 @@ fn hash_of(name: &[u8]) -> [u8; HASH_LEN] {
 }
 
 /// One item with its length. A short one needs no allocation.
-type Item = SmallVec<[u8; 64]>;
+type Item = SmallVec<u8, 64>;
 
 fn one_item(parts: &[&[u8]]) -> Item {
     let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -60,8 +60,8 @@ fn one_item(parts: &[&[u8]]) -> Item {
         put_item(&mut item, parts);
         return item.into();
     }
-    let mut item = Item::from_slice(&[len as u8]);
-    parts.iter().for_each(|part| item.extend_from_slice(part));
+    let mut item = Item::from([len as u8]);
+    parts.iter().for_each(|part| item.extend_from_slice_copy(part));
     item
 }
 

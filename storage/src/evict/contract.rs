@@ -173,7 +173,7 @@ fn an_empty_policy_has_no_victim() {
         let mut fixture = Fixture::new(eviction, by_bytes);
         assert_eq!(fixture.policy.victim(&mut fixture.slab), None);
         let slot = fixture.insert(1);
-        let only = Some(slot).filter(|_| eviction != Eviction::NoEviction);
+        let only = (eviction != Eviction::NoEviction).then_some(slot);
         assert_eq!(fixture.policy.victim(&mut fixture.slab), only);
     }
 }

@@ -282,7 +282,7 @@ impl Clone for Thin {
     fn clone(&self) -> Thin {
         // Not an addition that is checked afterwards: with enough threads at once the count could wrap
         // before the first of them checks it. Relaxed, because the caller has a reference.
-        match self.count().fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_add(1)) {
+        match self.count().try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_add(1)) {
             Ok(_) => Thin(self.0),
             Err(_) => self.copy(),
         }

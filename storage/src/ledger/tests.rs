@@ -154,7 +154,7 @@ impl Model {
         let near = |random: &mut Random, back: u64| (last + 2).saturating_sub(random.below(back));
         match random.below(20) {
             0..=1 => Step::Save(vec![random.next_u64() as u8; random.below(700) as usize]),
-            2..=4 => Step::Truncate(Some(near(random, 6)).filter(|_| random.below(8) > 0)),
+            2..=4 => Step::Truncate((random.below(8) > 0).then(|| near(random, 6))),
             5..=7 => Step::Purge(Place { term: random.below(3), index: near(random, 9) }),
             8 => Step::Restart,
             _ => {

@@ -130,7 +130,8 @@ impl Vfs for OsVfs {
     }
 
     fn free_space(&self, path: &Path) -> io::Result<u64> {
-        fs2::available_space(or_here(path))
+        let stats = rustix::fs::statvfs(or_here(path))?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
     fn shares_space(&self, one: &Path, other: &Path) -> bool {
@@ -148,11 +149,10 @@ fn or_here(path: &Path) -> &Path {
 }
 
 fn flock(file: fs::File) -> io::Result<Option<Box<dyn DirLock>>> {
-    // Qualified, because std has methods of similar names on `File`.
-    match fs2::FileExt::try_lock_exclusive(&file) {
+    match file.try_lock() {
         Ok(()) => Ok(Some(Box::new(OsLock(file)))),
-        Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(None),
-        Err(e) => Err(e),
+        Err(fs::TryLockError::WouldBlock) => Ok(None),
+        Err(fs::TryLockError::Error(e)) => Err(e),
     }
 }
 
@@ -165,7 +165,7 @@ impl DirLock for OsLock {}
 impl Drop for OsLock {
     fn drop(&mut self) {
         // Closing is not enough: a child that another thread is spawning shares the descriptor until its exec.
-        fs2::FileExt::unlock(&self.0).ok();
+        self.0.unlock().ok();
     }
 }
 

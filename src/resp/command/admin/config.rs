@@ -217,8 +217,10 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], pending: &mut Pending) -> D
         }
         w if is(w, "maxmemory") => {
             let bytes = parse_redis_bytes(text).ok_or_else(|| wrong("argument must be a memory value"))?;
-            change.max_bytes = Some(if bytes == 0 { u64::MAX } else { bytes })
-                .filter(|_| bytes > 0 || shared.node.stats().max_bytes.is_some());
+            change.max_bytes = match bytes {
+                0 => shared.node.stats().max_bytes.map(|_| u64::MAX),
+                bytes => Some(bytes),
+            };
         }
         w if is(w, "max-resident") => {
             let bytes = parse_redis_bytes(text).or_else(|| parse_bytes(text).ok());

@@ -170,7 +170,7 @@ pub(super) fn table(lua: &Lua, guard: &Rc<Guard>) -> Result<Table> {
     table.set("unpack_one", lua.create_function(one)?)?;
     let some = move |lua: &Lua, (text, limit, offset): (LuaString, i64, Option<i64>)| {
         let offset = offset.unwrap_or(0);
-        unpack(lua, &for_some, &text.as_bytes(), Some(limit).filter(|_| (limit, offset) != (0, 0)), offset)
+        unpack(lua, &for_some, &text.as_bytes(), ((limit, offset) != (0, 0)).then_some(limit), offset)
     };
     table.set("unpack_limit", lua.create_function(some)?)?;
     Ok(table)

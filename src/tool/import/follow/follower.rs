@@ -1,7 +1,6 @@
 //! Follows one shard of the source: loads its dump if necessary, and then repeats its stream on the sets of the target.
 
 use std::{
-    convert::Infallible,
     io::{self, BufReader},
     sync::{
         Arc, Weak,
@@ -173,7 +172,7 @@ impl Follower {
     }
 
     /// Follows the shard over one replication link, until that link ends.
-    fn follow(&mut self) -> Result<Infallible, Trouble> {
+    fn follow(&mut self) -> Result<!, Trouble> {
         self.target.retrying(Sets::refresh)?;
         let head = self.source.shards[self.number].head()?;
         if self.recopy == Recopy::AfterFailover && self.has_lost_writes_in_failover(&head) {
@@ -306,7 +305,7 @@ impl Applier<'_> {
         dump.store(self, failed, |keys| _ = counts.keys.fetch_add(keys, Relaxed))
     }
 
-    fn stream(&mut self, link: &Link, counts: &Counts) -> Result<Infallible, Trouble> {
+    fn stream(&mut self, link: &Link, counts: &Counts) -> Result<!, Trouble> {
         let (mut input, mut batch) = (BufReader::with_capacity(BUFFER_LEN, &link.stream), Batch::default());
         let mut commands = Commands { db: self.at.db, offset: self.at.offset, in_transaction: false };
         let error = loop {

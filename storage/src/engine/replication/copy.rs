@@ -416,7 +416,7 @@ impl SnapshotCopy {
             if is_complete || offset % step + bytes.len() as u64 >= step {
                 open.sync_data()?;
             }
-            self.open = Some(open).filter(|_| !is_complete);
+            self.open = (!is_complete).then_some(open);
             Ok(())
         };
         write().map_err(|e| Error::io(format!("cannot copy a snapshot file={}", path.display()), e))?;

@@ -74,7 +74,7 @@ struct Plan {
     payload: Scratch,
     ops: u64,
     /// For each op: the index of its key's state, and the change in memory.
-    changes: SmallVec<[(usize, Change); 1]>,
+    changes: SmallVec<(usize, Change), 1>,
     kind: Option<Kind>,
     /// Growth of the cache.
     bytes: i64,

@@ -90,7 +90,7 @@ impl Editor<'_> {
     /// were there.
     pub fn remove_all<'n>(&mut self, names: impl IntoIterator<Item = &'n [u8]>) -> usize {
         let view = self.view();
-        let mut names: SmallVec<[_; 4]> = names.into_iter().filter(|name| view.get(name).is_some()).collect();
+        let mut names: SmallVec<_, 4> = names.into_iter().filter(|name| view.get(name).is_some()).collect();
         names.sort_unstable();
         names.dedup();
         if !names.is_empty() && names.len() == view.len() {

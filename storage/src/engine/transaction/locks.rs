@@ -17,7 +17,7 @@ pub(super) enum Wanted {
 pub(super) struct Locks<'e> {
     core: &'e Core,
     /// In ascending order.
-    held: SmallVec<[(usize, MutexGuard<'e, Stripe>); 2]>,
+    held: SmallVec<(usize, MutexGuard<'e, Stripe>), 2>,
     /// Stripes that the transaction needs and could not lock. Then the work must run again.
     missed: Vec<usize>,
     /// This attempt began with some stripes, so the next attempt takes all.

@@ -440,7 +440,7 @@ impl<'e> Transaction<'e> {
             None => times.of_put(expiry, state.deadline),
             Some(_) => times.deadline(expiry, state.deadline),
         };
-        state.replace(Some(blob).filter(|_| deadline.is_none_or(|at| at > times.now)), deadline);
+        state.replace(deadline.is_none_or(|at| at > times.now).then_some(blob), deadline);
     }
 
     /// Deletes a key. Returns whether it existed.

@@ -150,8 +150,8 @@ impl KeyState {
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     /// In the order of their first use.
-    pub states: SmallVec<[KeyState; 1]>,
-    pub names: SmallVec<[u8; 64]>,
+    pub states: SmallVec<KeyState, 1>,
+    pub names: SmallVec<u8, 64>,
     /// Indexes of the states behind the first [`LINEAR_MAX`].
     places: HashTable<usize>,
     spare: Option<usize>,
@@ -166,7 +166,7 @@ impl Overlay {
 
     pub(super) fn add(&mut self, key: Key<'_>, state: KeyState) -> usize {
         let (place, start) = (self.states.len(), self.names.len());
-        self.names.extend_from_slice(key.bytes);
+        self.names.extend_from_slice_copy(key.bytes);
         self.states.push(KeyState { namespace: key.namespace, name: start..self.names.len(), ..state });
         if place >= LINEAR_MAX {
             self.places.insert_unique(self.states[place].hash, place, |place| self.states[*place].hash);

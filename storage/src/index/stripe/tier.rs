@@ -23,7 +23,7 @@ use crate::{
 pub(in crate::index) struct Pin {
     holders: usize,
     /// More than one only if the hashes of keys collide.
-    loans: SmallVec<[Loan; 1]>,
+    loans: SmallVec<Loan, 1>,
 }
 
 /// A value that has replaced its stub while its key is pinned.
