@@ -201,7 +201,7 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Attach { data_dir } => mark(
             &data_dir,
             &Origin::Attached,
-            "attached: at its next startup it takes the place of its original",
+            "attached: at its next startup without --replica-of it takes the place of its original",
         ),
         Cluster::Detach { data_dir } => mark(
             &data_dir,

@@ -1,7 +1,6 @@
 //! What a start needs to know about other nodes: the peer key, the addresses, and whether this node is a replica.
 
 use std::{
-    cmp::Ordering,
     net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket},
     path::Path,
     sync::Arc,
@@ -148,24 +147,31 @@ pub(super) fn opening(
     let is_attached = outdated.is_some()
         && decision.left_knows
         && Origin::find(&components.vfs, data_dir, None)? == Origin::Attached;
+    let ask = |at: Address| {
+        let peer = Peer::new(at, key.clone());
+        runtime.block_on(async {
+            tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await.ok()?.ok()
+        })
+    };
     let is_overtaken = |left: &Address| {
-        let peer = Peer::new(left.clone(), key.clone());
-        let answer = runtime
-            .block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await });
-        let Ok(Ok((status, extras))) = answer else { return false };
-        let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
-        !extras.awaits_cluster
-            && match is_attached {
-                true => status.is_primary() || !status.members.is_empty(),
-                false => status.is_primary() && order().is_some_and(Ordering::is_le),
+        let answer = ask(left.clone()).and_then(|(status, extras)| match &status.primary {
+            // A member names a primary also when its set has no quorum.
+            Some(name) if is_attached && !status.members.is_empty() => {
+                ask(Address::named(name, left.host()).ok()?)
             }
+            _ => Some((status, extras)),
+        });
+        answer
+            .filter(|(status, extras)| status.is_primary() && !extras.awaits_cluster)
+            .and_then(|(status, _)| History::of(components.vfs.clone(), data_dir)?.compare(&status))
+            .is_some_and(|order| is_attached || order.is_le())
     };
     let primary = match outdated {
         // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
         Some(left) if is_overtaken(left) => left.clone(),
         Some(left) if is_attached => {
-            let what = "this directory was promoted and attached, and its old primary does not serve: to follow that node, start it \
-                        first; to replace it, leave out --replica-of";
+            let what = "this directory was promoted and attached, and its old primary does not serve this data: to follow that node, \
+                        start it or its set first; to replace it, leave out --replica-of";
             return Err(Error::invalid(format!("{what}, got={left}")));
         }
         _ => match decision.primary(flag) {

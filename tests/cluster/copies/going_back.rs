@@ -137,9 +137,8 @@ fn an_attached_successor_with_replica_of_refuses_to_start_while_the_original_is_
     eventually(|| has(other, key, "last"));
 }
 
-/// Regression: it ignored the flag if the old set was in a lower term.
-#[test]
-fn an_attached_successor_follows_any_member_of_the_set_that_the_cluster_has_gone_back_to() {
+/// Replaces a set of three by the read replica of its first member, which stores "later" in the key. Both end up stopped.
+fn replace_set_by_read_replica() -> (Cluster, Node, String) {
     let mut live = Cluster::of(&[1, 3], &[]);
     let key = live.key_of_set(2);
     let mut successor = live.site.start("successor", &["--replica-of", &url(&live[1])]);
@@ -149,6 +148,42 @@ fn an_attached_successor_follows_any_member_of_the_set_that_the_cluster_has_gone
     eventually(|| put(&live[0], &key, "later") < 300);
     wait_for_end_of_promotion(&successor);
     successor.kill();
+    (live, successor, key)
+}
+
+/// Regression: it followed that member, and the set had no writer.
+#[test]
+fn an_attached_successor_does_not_follow_an_old_member_without_a_quorum() {
+    let (mut live, mut successor, key) = replace_set_by_read_replica();
+    live[1].serve();
+    eventually(|| live[1].request("GET", "/cluster/status", b"").status == 200);
+    successor.run_offline("cluster attach").is(0, &[]);
+    successor.refused().is(2, &["leave out --replica-of"]);
+    successor.set_flags(&[]).serve();
+    eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
+}
+
+/// Regression: it became a replica of that node for good.
+#[test]
+fn an_attached_successor_does_not_follow_other_data_at_the_address_of_its_old_primary() {
+    let site = Site::new();
+    let mut primary = site.start("primary", &[]);
+    let mut successor = site.start("successor", &["--replica-of", &url(&primary)]);
+    successor.insist("POST", "/v1/promote", b"");
+    wait_for_end_of_promotion(&successor);
+    primary.kill();
+    successor.kill();
+    let mut other = site.node("other", &[]);
+    other.at = primary.at;
+    other.serve();
+    successor.run_offline("cluster attach").is(0, &[]);
+    successor.refused().is(2, &["leave out --replica-of"]);
+}
+
+/// Regression: it ignored the flag if the old set was in a lower term.
+#[test]
+fn an_attached_successor_follows_any_member_of_the_set_that_the_cluster_has_gone_back_to() {
+    let (mut live, mut successor, key) = replace_set_by_read_replica();
     for member in &mut live[1..] {
         member.run_offline("cluster attach").is(0, &[]);
         member.spawn();
