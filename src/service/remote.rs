@@ -188,7 +188,7 @@ impl Service {
             levels.into_iter().filter_map(|(name, text)| Some((HeaderName::from_static(name), text?)));
         for (name, text) in levels.chain(more) {
             let wrong = |_| Error::invalid(format!("a text must not have control characters, field={name}"));
-            let value = HeaderValue::try_from(text).map_err(wrong)?;
+            let value = HeaderValue::try_from(text.into_bytes()).map_err(wrong)?;
             request.headers_mut().insert(name, value);
         }
         let reply = self.forward(self.context(call, kind), hop, request).await?;

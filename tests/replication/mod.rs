@@ -34,9 +34,11 @@ fn a_replica_serves_what_its_primary_has_and_forwards_writes() {
     assert!(own.header("emberkeep-staleness-ms").unwrap().parse::<u64>().unwrap() < 60_000);
     assert_eq!(primary.get("other"), Some(b"by the replica".to_vec()));
 
-    let refused = replica.ask("DELETE", "/v1/keys/other", &[NO_FORWARD], b"").unwrap();
-    let there = format!("{}/v1/keys/other", primary.url());
-    assert_eq!((refused.status, refused.header("location")), (421, Some(&*there)));
+    for (sent, named) in [("other", "other"), ("café", "caf%C3%A9"), ("caf%C3%A9", "caf%C3%A9")] {
+        let refused = replica.ask("DELETE", &format!("/v1/keys/{sent}"), &[NO_FORWARD], b"").unwrap();
+        let there = format!("{}/v1/keys/{named}", primary.url());
+        assert_eq!((refused.status, refused.header("location")), (421, Some(&*there)));
+    }
     let quorum = replica.ask("PUT", "/v1/keys/q", &[QUORUM], b"1").unwrap();
     assert_eq!((quorum.status, quorum.header("emberkeep-acks")), (201, Some("1/1")));
 

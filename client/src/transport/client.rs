@@ -177,7 +177,7 @@ impl Client {
     /// Sends this API key with each request that has no `Authorization` header. A key that is not valid in a header is not sent.
     #[must_use]
     pub fn with_api_key(mut self, key: Option<String>) -> Client {
-        self.api_key = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}")).ok());
+        self.api_key = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}").into_bytes()).ok());
         self
     }
 

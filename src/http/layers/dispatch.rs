@@ -12,6 +12,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde::Deserialize;
 
 use super::{Next, Reply, Scope, caller::check_key};
@@ -213,7 +214,8 @@ fn redirect(error: Error, hop: &Hop, uri: &axum::http::Uri) -> Result<Response> 
     }
     let mut response = Failure(error).into_response();
     let target = uri.path_and_query().map_or("/", |target| target.as_str());
-    let location = HeaderValue::try_from(format!("{}{target}", hop.to));
+    // A client may send UTF-8 unescaped, which a header cannot hold.
+    let location = HeaderValue::try_from(format!("{}{}", hop.to, utf8_percent_encode(target, CONTROLS)));
     response.headers_mut().extend(location.ok().map(|location| (header::LOCATION, location)));
     Ok(response)
 }
