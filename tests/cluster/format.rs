@@ -163,6 +163,8 @@ fn only_the_command_raises_a_cluster_to_version_3_or_4_and_it_needs_every_member
     assert_eq!(add(&cluster, new, 0).status, 200);
     let mut second = cluster.join(3, &[]);
     cluster.wait_for_slots(&[8192, 8192]);
+    // The slots can move before the last founder has the first records of its set.
+    eventually(|| formats(&cluster) == [2; 7]);
     cluster[0].run("cluster upgrade").is(0, &[]);
     assert_eq!(formats(&cluster), [2; 7]);
     assert!(cluster[0].run("cluster upgrade --to 5").ok().unwrap_err().contains("from 2 to 4"));
