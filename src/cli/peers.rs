@@ -1,6 +1,7 @@
 //! What a start needs to know about other nodes: the peer key, the addresses, and whether this node is a replica.
 
 use std::{
+    cmp::Ordering,
     net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket},
     path::Path,
     sync::Arc,
@@ -143,36 +144,28 @@ pub(super) fn opening(
     let outdated = flag.filter(|flag| decision.predates_promotion(flag, vfs, data_dir));
     // The flag may name the old primary in another way than `ROLE` does, or name an earlier one.
     decision.left = outdated.cloned().or(decision.left);
-    // With `cluster attach` the flag may also be meant, and ignoring it would begin a takeover.
-    let is_attached = outdated.is_some()
-        && decision.left_knows
-        && Origin::find(&components.vfs, data_dir, None)? == Origin::Attached;
-    let ask = |at: Address| {
-        let peer = Peer::new(at, key.clone());
-        runtime.block_on(async {
-            tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await.ok()?.ok()
-        })
+    // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
+    let check_overtaken = |left: &Address| {
+        let peer = Peer::new(left.clone(), key.clone());
+        let answer = runtime
+            .block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await });
+        let (status, extras) =
+            answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
+        let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
+        (status.is_primary() && !extras.awaits_cluster && order().is_some_and(Ordering::is_le))
+            .then_some(())
+            .ok_or_else(|| "it is not a later primary of this data".to_owned())
     };
-    let is_overtaken = |left: &Address| {
-        let answer = ask(left.clone()).and_then(|(status, extras)| match &status.primary {
-            // A member names a primary also when its set has no quorum.
-            Some(name) if is_attached && !status.members.is_empty() => {
-                ask(Address::named(name, left.host()).ok()?)
-            }
-            _ => Some((status, extras)),
-        });
-        answer
-            .filter(|(status, extras)| status.is_primary() && !extras.awaits_cluster)
-            .and_then(|(status, _)| History::of(components.vfs.clone(), data_dir)?.compare(&status))
-            .is_some_and(|order| is_attached || order.is_le())
-    };
-    let primary = match outdated {
-        // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
-        Some(left) if is_overtaken(left) => left.clone(),
-        Some(left) if is_attached => {
-            let what = "this directory was promoted and attached, and its old primary does not serve this data: to follow that node, \
-                        start it or its set first; to replace it, leave out --replica-of";
-            return Err(Error::invalid(format!("{what}, got={left}")));
+    let primary = match outdated.map(|left| (left, check_overtaken(left))) {
+        Some((left, Ok(()))) => left.clone(),
+        // After `cluster attach` the flag may be meant, and ignoring it would begin a takeover.
+        Some((left, Err(why)))
+            if decision.left_knows && Origin::find(&components.vfs, data_dir, None)? == Origin::Attached =>
+        {
+            return Err(Error::invalid(format!(
+                "this directory was promoted and attached, and --replica-of names its old primary: to follow that node, use an empty \
+                 directory; to replace it, stop it and leave out --replica-of ({why}), got={left}"
+            )));
         }
         _ => match decision.primary(flag) {
             Some(primary) => primary,

@@ -130,7 +130,7 @@ fn an_attached_successor_with_replica_of_refuses_to_start_while_the_original_is_
     eventually(|| put(other, key, "last") < 300);
     original.kill();
     successor.run_offline("cluster attach").is(0, &[]);
-    successor.refused().is(2, &["leave out --replica-of"]);
+    successor.refused().is(2, &["leave out --replica-of", "cannot connect"]);
     original.serve();
     successor.serve();
     eventually(|| successor.health().contains("--discard-after"));
@@ -151,14 +151,20 @@ fn replace_set_by_read_replica() -> (Cluster, Node, String) {
     (live, successor, key)
 }
 
-/// Regression: it followed that member, and the set had no writer.
+/// Regression: it followed them, and the set had no writer.
 #[test]
-fn an_attached_successor_does_not_follow_an_old_member_without_a_quorum() {
+fn an_attached_successor_does_not_follow_old_members_that_the_cluster_has_not_accepted() {
     let (mut live, mut successor, key) = replace_set_by_read_replica();
-    live[1].serve();
-    eventually(|| live[1].request("GET", "/cluster/status", b"").status == 200);
     successor.run_offline("cluster attach").is(0, &[]);
+    // Without the first set, the old members do not learn of their successor.
+    live[0].kill();
+    live[1].serve();
     successor.refused().is(2, &["leave out --replica-of"]);
+    live[2].serve();
+    eventually(|| live[1..3].iter().any(|member| member.info("role") == "master"));
+    successor.refused().is(2, &["leave out --replica-of", "not a later primary"]);
+    live[1..3].iter_mut().for_each(Node::kill);
+    live[0].serve();
     successor.set_flags(&[]).serve();
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
 }
@@ -180,9 +186,9 @@ fn an_attached_successor_does_not_follow_other_data_at_the_address_of_its_old_pr
     successor.refused().is(2, &["leave out --replica-of"]);
 }
 
-/// Regression: it ignored the flag if the old set was in a lower term.
+/// Regression: it ignored the flag, because the old set was in a lower term.
 #[test]
-fn an_attached_successor_follows_any_member_of_the_set_that_the_cluster_has_gone_back_to() {
+fn an_attached_successor_needs_an_empty_directory_to_follow_the_set_that_the_cluster_has_gone_back_to() {
     let (mut live, mut successor, key) = replace_set_by_read_replica();
     for member in &mut live[1..] {
         member.run_offline("cluster attach").is(0, &[]);
@@ -191,9 +197,10 @@ fn an_attached_successor_follows_any_member_of_the_set_that_the_cluster_has_gone
     live[1..].iter_mut().for_each(Node::wait_serving);
     eventually(|| put(&live[0], &key, "last") < 300);
     successor.run_offline("cluster attach").is(0, &[]);
+    successor.refused().is(2, &["use an empty directory"]);
+    successor.lose_disk();
     successor.serve();
-    eventually(|| successor.health().contains("--discard-after"));
-    assert!(has(&live[0], &key, "last"));
+    eventually(|| has(&successor, &key, "last"));
 }
 
 /// Regression: it looked only for a successor at other addresses, and took over at the next outage of this one.
