@@ -215,6 +215,23 @@ fn a_member_that_leads_twice_in_a_term_uses_no_number_twice() {
     assert_eq!(next.term(), term);
 }
 
+/// Regression: the new segment named itself as its predecessor, so the next startup refused the log.
+#[test]
+fn a_segment_that_a_power_cut_has_emptied_can_be_begun_again() {
+    let mut set = Set::new(1, 1);
+    set.elect(0);
+    // This node has no spare yet, so it begins a segment after each unclean stop.
+    set.cut(0, &Choice::All);
+    set.elect(0);
+    set.members[0].engine.put("a", Write::new(b"1")).unwrap().wait().unwrap();
+    set.cut(0, &Choice::None);
+    assert_eq!(values(&set.members[0].engine).len(), 0);
+    set.catch_up(0);
+    set.members[0].engine.sync_log().unwrap();
+    set.cut(0, &Choice::None);
+    assert_eq!(values(&set.members[0].engine)["a"], b"1");
+}
+
 /// Leaders change, groups are lost, the power fails at members, snapshots are taken.
 #[test]
 fn what_was_acknowledged_is_on_every_member_after_random_elections_and_faults() {

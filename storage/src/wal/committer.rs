@@ -346,6 +346,7 @@ impl Committer {
             self.shared.written.advance(Lsn(header.prev_lsn));
             self.shared.durable.advance(Lsn(header.prev_lsn));
         }
+        let header = &self.linked(header).map_err(|e| self.shared.halt(e))?;
         let spare = spares.take(header.prepared_len);
         let file = segment::activate(&*self.config.vfs, &self.config.data_dir, spare, header)
             .map_err(|e| self.shared.halt(e))?;
@@ -357,6 +358,16 @@ impl Committer {
         s.written_to = begin;
         s.durable_to = begin;
         Ok(())
+    }
+
+    /// A power cut can leave a segment without frames. If a replica cannot continue in it, the next segment has the same name and
+    /// replaces it, so that one must name the same predecessor.
+    fn linked(&self, header: &SegmentHeader) -> Result<SegmentHeader> {
+        if header.prev_segment != header.first_lsn {
+            return Ok(*header);
+        }
+        let SegmentHeader { prev_segment, prev_end, .. } = self.config.files().open(header.first_lsn)?.header;
+        Ok(SegmentHeader { prev_segment, prev_end, ..*header })
     }
 
     fn note_written(&self, last: Lsn) {
