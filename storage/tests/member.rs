@@ -215,9 +215,8 @@ fn a_member_that_leads_twice_in_a_term_uses_no_number_twice() {
     assert_eq!(next.term(), term);
 }
 
-/// Regression: the new segment named itself as its predecessor, so the next startup refused the log.
-#[test]
-fn a_segment_that_a_power_cut_has_emptied_can_be_begun_again() {
+/// One member whose last segment has no frames, and cannot be continued. The majority has the lost key "a".
+fn set_with_an_emptied_segment() -> Set {
     let mut set = Set::new(1, 1);
     set.elect(0);
     // This node has no spare yet, so it begins a segment after each unclean stop.
@@ -226,10 +225,31 @@ fn a_segment_that_a_power_cut_has_emptied_can_be_begun_again() {
     set.members[0].engine.put("a", Write::new(b"1")).unwrap().wait().unwrap();
     set.cut(0, &Choice::None);
     assert_eq!(values(&set.members[0].engine).len(), 0);
+    set
+}
+
+/// Regression: the new segment named itself as its predecessor, so the next startup refused the log.
+#[test]
+fn a_segment_that_a_power_cut_has_emptied_can_be_begun_again() {
+    let mut set = set_with_an_emptied_segment();
     set.catch_up(0);
     set.members[0].engine.sync_log().unwrap();
     set.cut(0, &Choice::None);
     assert_eq!(values(&set.members[0].engine)["a"], b"1");
+}
+
+/// Regression: it kept the replaced file, and reported a damaged log.
+#[test]
+fn a_reader_in_an_emptied_segment_continues_in_the_one_that_replaces_it() {
+    let set = set_with_an_emptied_segment();
+    let engine = &set.members[0].engine;
+    let emptied = engine.agreed_position();
+    let (mut early, mut frames) = (engine.read_log(emptied).unwrap(), Vec::new());
+    set.catch_up(0);
+    engine.sync_log().unwrap();
+    early.read(&mut frames, 1 << 20).unwrap();
+    assert_ne!(early.position(), emptied);
+    assert_eq!(early.position(), engine.agreed_position());
 }
 
 /// Leaders change, groups are lost, the power fails at members, snapshots are taken.

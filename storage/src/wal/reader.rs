@@ -10,6 +10,7 @@
 use std::{
     fmt,
     future::poll_fn,
+    mem,
     ops::Range,
     str::FromStr,
     sync::Arc,
@@ -222,6 +223,7 @@ impl LogReader {
 
     fn fill(&mut self, last: Lsn, buffer: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
         let mut len = bytes_max.clamp(HEADER_LEN, READ_LEN_MAX);
+        let mut may_be_replaced = self.chain.lsn == self.segment.header.prev_lsn;
         while self.chain.lsn < last.0 {
             let file = &self.segment.file;
             read_up_to(&**file, self.offset, len, buffer).map_err(|e| {
@@ -238,6 +240,7 @@ impl LogReader {
                 // Only Marks so far, and the file continues.
                 Stopped::AtEnd | Stopped::Cut(_) if buffer.len() == len && self.offset > begin => {}
                 Stopped::Cut(frame_len) if buffer.len() == len => len = frame_len,
+                _ if mem::take(&mut may_be_replaced) => self.reopen_segment()?,
                 // More is durable, so it is in the next segment.
                 _ => self.next_segment(last, stopped)?,
             }
@@ -281,6 +284,17 @@ impl LogReader {
         };
         (self.offset, self.chain) = (scan.offset(), scan.chain());
         (frames, stopped)
+    }
+
+    /// Begins the segment again, by its name: one that a power cut has left without frames can be replaced.
+    fn reopen_segment(&mut self) -> Result<()> {
+        match self.wal.config.files().open(self.segment.header.first_lsn) {
+            Ok(segment) => (self.segment, self.offset) = (segment, SEGMENT_HEADER_LEN as u64),
+            // It was pruned, and the next one may still continue it.
+            Err(e) if e.is_not_found() => {}
+            Err(e) => return Err(e),
+        }
+        Ok(())
     }
 
     /// Continues in the next segment, which must continue exactly here.
