@@ -152,7 +152,8 @@ pub(super) fn opening(
         let (status, extras) =
             answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
         let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
-        (status.is_primary() && !extras.awaits_cluster && order().is_some_and(Ordering::is_le))
+        let is_accepted = !extras.awaits_cluster && !extras.is_unconfirmed_member;
+        (status.is_primary() && is_accepted && order().is_some_and(Ordering::is_le))
             .then_some(())
             .ok_or_else(|| "it is not a later primary of this data".to_owned())
     };

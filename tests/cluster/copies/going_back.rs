@@ -138,8 +138,7 @@ fn an_attached_successor_with_replica_of_refuses_to_start_while_the_original_is_
 }
 
 /// Replaces a set of three by the read replica of its first member, which stores "later" in the key. Both end up stopped.
-fn replace_set_by_read_replica() -> (Cluster, Node, String) {
-    let mut live = Cluster::of(&[1, 3], &[]);
+fn replace_set_by_read_replica(mut live: Cluster) -> (Cluster, Node, String) {
     let key = live.key_of_set(2);
     let mut successor = live.site.start("successor", &["--replica-of", &url(&live[1])]);
     eventually(|| put(&live[0], &key, "live") < 300 && has(&successor, &key, "live"));
@@ -154,7 +153,7 @@ fn replace_set_by_read_replica() -> (Cluster, Node, String) {
 /// Regression: it followed them, and the set had no writer.
 #[test]
 fn an_attached_successor_does_not_follow_old_members_that_the_cluster_has_not_accepted() {
-    let (mut live, mut successor, key) = replace_set_by_read_replica();
+    let (mut live, mut successor, key) = replace_set_by_read_replica(Cluster::of(&[1, 3], &[]));
     successor.run_offline("cluster attach").is(0, &[]);
     // Without the first set, the old members do not learn of their successor.
     live[0].kill();
@@ -166,6 +165,23 @@ fn an_attached_successor_does_not_follow_old_members_that_the_cluster_has_not_ac
     live[1..3].iter_mut().for_each(Node::kill);
     live[0].serve();
     successor.set_flags(&[]).serve();
+    eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
+}
+
+/// Regression: it took their election for a later promotion and followed them, and the set had no writer.
+#[test]
+fn a_successor_does_not_follow_old_members_that_have_reached_its_term_without_the_cluster() {
+    let mut live = Cluster::plan(&Site::new(), &[1, 3], &[]);
+    // A restore begins the term of this hour, and the slots bring it to the second set. A promotion then adds only one.
+    live[0].data_dir = restore(&live.site.start("source", &[]), "");
+    let (mut live, mut successor, key) = replace_set_by_read_replica(live.start());
+    live[0].kill();
+    live[1..3].iter_mut().for_each(Node::serve);
+    live[1].insist("POST", &format!("/cluster/primary?name={}", live[1].name), b"");
+    eventually(|| live[1].info("role") == "master");
+    successor.serve();
+    assert_eq!(successor.info("role"), "master");
+    live[0].serve();
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
 }
 
@@ -189,7 +205,7 @@ fn an_attached_successor_does_not_follow_other_data_at_the_address_of_its_old_pr
 /// Regression: it ignored the flag, because the old set was in a lower term.
 #[test]
 fn an_attached_successor_needs_an_empty_directory_to_follow_the_set_that_the_cluster_has_gone_back_to() {
-    let (mut live, mut successor, key) = replace_set_by_read_replica();
+    let (mut live, mut successor, key) = replace_set_by_read_replica(Cluster::of(&[1, 3], &[]));
     for member in &mut live[1..] {
         member.run_offline("cluster attach").is(0, &[]);
         member.spawn();
