@@ -23,7 +23,7 @@ use crate::{
         role::{Decision, origin::Origin},
     },
     replication::{
-        failover::{History, Primary, WAITS_FOR_PRIMARY},
+        failover::{History, Primary, WAITS_FOR_PRIMARY, wait_until_confirmed},
         follower::{Limits, Status, last_in_common},
         link,
         peer::Peer,
@@ -144,6 +144,12 @@ pub(super) fn opening(
     let outdated = flag.filter(|flag| decision.predates_promotion(flag, vfs, data_dir));
     // The flag may name the old primary in another way than `ROLE` does, or name an earlier one.
     decision.left = outdated.cloned().or(decision.left);
+    let waiting = |why: &str| {
+        tracing::warn!("waiting for the primary (--replica-of): {why}");
+        let status = format!("{WAITS_FOR_PRIMARY}: {why}");
+        notify::started(&status);
+        loading.set(status);
+    };
     // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
     let check_overtaken = |left: &Address| {
         let peer = Peer::new(left.clone(), key.clone());
@@ -152,8 +158,8 @@ pub(super) fn opening(
         let (status, extras) =
             answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
         let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
-        let is_accepted = !extras.awaits_cluster && !extras.is_unconfirmed_member;
-        (status.is_primary() && is_accepted && order().is_some_and(Ordering::is_le))
+        let is_later = status.is_primary() && !extras.awaits_cluster && order().is_some_and(Ordering::is_le);
+        (is_later && runtime.block_on(wait_until_confirmed(left, key.as_ref(), waiting)))
             .then_some(())
             .ok_or_else(|| "it is not a later primary of this data".to_owned())
     };
@@ -176,12 +182,6 @@ pub(super) fn opening(
                 return Ok(successor.map_or(Opening::Primary, |successor| Opening::Replica(successor, None)));
             }
         },
-    };
-    let waiting = |why: &str| {
-        tracing::warn!("waiting for the primary (--replica-of): {why}");
-        let status = format!("{WAITS_FOR_PRIMARY}: {why}");
-        notify::started(&status);
-        loading.set(status);
     };
     let first_contact =
         || runtime.block_on(link::first_contact(std::slice::from_ref(&primary), key.as_ref(), waiting));

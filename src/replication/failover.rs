@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::{
     cluster_map::successor_in_maps,
-    startup::{Notice, Primary, Search, log_successor},
+    startup::{Notice, Primary, Search, log_successor, wait_until_confirmed},
 };
 pub(super) use self::{
     cluster_map::{check_map, detach_if_replaced},

@@ -52,7 +52,7 @@ pub(crate) struct Extras {
     pub old_primary_knows: bool,
     /// This node would take over a set, and serves no key until the cluster accepts it.
     pub awaits_cluster: bool,
-    /// The other sets have not confirmed the set of this member. They may have replaced it, whatever term it has elected since.
+    /// This member is primary, and no other set of its cluster has confirmed its set lately. They may have replaced it.
     pub is_unconfirmed_member: bool,
     /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
@@ -73,7 +73,8 @@ impl Extras {
             successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
             awaits_cluster: node.topology().awaits_cluster(),
             is_unconfirmed_member: node.is_member()
-                && node.placement().is_some()
+                && node.role() == Role::Primary
+                && node.placement().is_some_and(|own| own.map.sets.keys().any(|set| *set != own.own))
                 && !node.topology().has_recent_report(),
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),

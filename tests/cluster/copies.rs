@@ -188,6 +188,11 @@ fn wait_for_end_of_promotion(node: &Node) {
     eventually(|| fs::read_to_string(node.data_dir.join("ROLE")).unwrap().contains(r#""left_knows":true"#));
 }
 
+/// The term of the last frame.
+fn term(node: &Node) -> u64 {
+    node.json("/stats")["term"].as_u64().unwrap()
+}
+
 /// Whether the map of `node` lists `listed` for a set.
 fn lists(node: &Node, set: usize, listed: &Node) -> bool {
     map(node)["sets"][set].to_string().contains(&listed.http.to_string())

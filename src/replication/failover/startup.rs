@@ -25,7 +25,10 @@ use crate::{
         role::{Decision, sources::StoredSources},
         takeover::Replaced,
     },
-    replication::peer::Peer,
+    replication::{
+        peer::{Peer, status_of},
+        status::{Extras, Status},
+    },
     sync::Mutex,
 };
 
@@ -172,7 +175,13 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
-        self.finish(ask_all(own, replicas, primary.key, primary.is_own), identity)
+        let search = async {
+            let found = ask_all(own, replicas, primary.key, primary.is_own).await?;
+            let waiting = |why: &str| tracing::warn!("waiting for a possible successor: {why}");
+            (decision.left.is_none() || wait_until_confirmed(&found, primary.key, waiting).await)
+                .then_some(found)
+        };
+        self.finish(search, identity)
     }
 
     /// Blocks until the `search` ends or a notice arrives, whose sender is passed to `noticed`.
@@ -209,6 +218,30 @@ impl Search {
         };
         join_all(uninformed.into_iter().map(inform)).await;
     }
+}
+
+/// Waits while the cluster has not confirmed the set of the member `at`, and returns false if that is then no primary any more.
+///
+/// A replaced set can reach the term of its successor by elections. So only the cluster can tell a promoted node which of the two is
+/// current. Following the wrong one would stop the writes, and serving beside the right one would lose them.
+pub(crate) async fn wait_until_confirmed(
+    at: &Address,
+    key: Option<&PeerKey>,
+    waiting: impl Fn(&str),
+) -> bool {
+    let mut answer = status_of(at, key).await;
+    let is_unconfirmed = |(_, extras): &(Status, Extras)| extras.is_unconfirmed_member;
+    if !answer.as_ref().is_ok_and(is_unconfirmed) {
+        return true;
+    }
+    waiting(&format!(
+        "the set of {at} is cut off from its cluster, which may have replaced it by this node: start the other sets, or stop that set"
+    ));
+    while answer.as_ref().is_ok_and(is_unconfirmed) {
+        sleep(AGAIN).await;
+        answer = status_of(at, key).await;
+    }
+    answer.is_ok_and(|(status, _)| status.is_primary())
 }
 
 /// Logs that a starting primary will follow this node.

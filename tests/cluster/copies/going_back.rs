@@ -168,21 +168,80 @@ fn an_attached_successor_does_not_follow_old_members_that_the_cluster_has_not_ac
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
 }
 
+/// Sets of these sizes in the term of this hour, which a restored node begins and its slots pass on. A promotion adds only one.
+fn in_a_high_term(sizes: &[usize]) -> Cluster {
+    let mut live = Cluster::plan(&Site::new(), sizes, &[]);
+    let mut restored = live.site.start(restore(&live.site.start("source", &[]), ""), &[]);
+    restored.stop();
+    live[0].data_dir = restored.data_dir.clone();
+    live.start()
+}
+
+/// Starts two members, and makes the first their primary in a higher term than `successor_term`.
+fn elect_beyond(members: &mut [Node], successor_term: u64) {
+    members.iter_mut().for_each(Node::serve);
+    eventually(|| {
+        for member in members.iter().rev() {
+            member.insist("POST", &format!("/cluster/primary?name={}", member.name), b"");
+            eventually(|| member.info("role") == "master");
+        }
+        term(&members[0]) > successor_term
+    });
+}
+
 /// Regression: it took their election for a later promotion and followed them, and the set had no writer.
 #[test]
-fn a_successor_does_not_follow_old_members_that_have_reached_its_term_without_the_cluster() {
-    let mut live = Cluster::plan(&Site::new(), &[1, 3], &[]);
-    // A restore begins the term of this hour, and the slots bring it to the second set. A promotion then adds only one.
-    live[0].data_dir = restore(&live.site.start("source", &[]), "");
-    let (mut live, mut successor, key) = replace_set_by_read_replica(live.start());
-    live[0].kill();
-    live[1..3].iter_mut().for_each(Node::serve);
-    live[1].insist("POST", &format!("/cluster/primary?name={}", live[1].name), b"");
-    eventually(|| live[1].info("role") == "master");
+fn a_successor_waits_for_the_cluster_if_cut_off_old_members_have_passed_its_term() {
+    let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
     successor.serve();
-    assert_eq!(successor.info("role"), "master");
+    let successor_term = term(&successor);
+    successor.kill();
+    live[0].kill();
+    elect_beyond(&mut live[1..3], successor_term);
+    successor.spawn();
+    successor.says("is cut off from its cluster");
     live[0].serve();
+    successor.wait_serving();
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
+}
+
+/// Regression: as above, without any flag that names the old members.
+#[test]
+fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_members() {
+    let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
+    successor.set_flags(&[]).serve();
+    let mut replica = live.site.start("replica", &["--replica-of", &url(&successor)]);
+    eventually(|| has(&replica, &key, "later"));
+    let successor_term = term(&successor);
+    successor.kill();
+    live[0].kill();
+    elect_beyond(&mut live[1..3], successor_term);
+    replica.kill();
+    replica.lose_disk();
+    replica.set_flags(&["--replica-of", &url(&live[1])]).serve();
+    eventually(|| term(&replica) > successor_term);
+    successor.spawn();
+    successor.says("is cut off from its cluster");
+    live[0].serve();
+    successor.wait_serving();
+    eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
+}
+
+/// No other set is left that could confirm it.
+#[test]
+fn a_promoted_node_obeys_replica_of_the_last_set_of_a_cluster_in_a_later_term() {
+    let mut live = in_a_high_term(&[3, 1]);
+    live[3].kill();
+    eventually(|| live[0].run("cluster forget 2 --accept-data-loss").code == Some(0));
+    let mut promoted = live.site.start("promoted", &["--replica-of", &url(&live[0])]);
+    eventually(|| put(&live[0], "key", "live") < 300 && has(&promoted, "key", "live"));
+    live[..3].iter_mut().for_each(Node::kill);
+    promoted.insist("POST", "/v1/promote", b"");
+    let promoted_term = term(&promoted);
+    promoted.kill();
+    elect_beyond(&mut live[..2], promoted_term);
+    promoted.serve();
+    assert_eq!(promoted.info("role"), "slave");
 }
 
 /// Regression: it became a replica of that node for good.
