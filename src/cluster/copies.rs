@@ -32,8 +32,13 @@ impl Cluster {
         target: &mut Option<Target>,
         join: Option<&Address>,
     ) -> Result<()> {
-        let node = self.node.clone();
-        if self.leads() {
+        // A member has applied its whole log before it leads, so this is read before the claim is judged.
+        let (node, leads) = (self.node.clone(), self.leads());
+        if node.topology().has_spent_claim() {
+            let node = node.clone();
+            run_blocking(move || node.topology().drop_spent_claim()).await?;
+        }
+        if leads {
             match node.topology().may_be_replaced() {
                 // A primary has the latest map of its set, so this answer is final.
                 true => self.step_down_if_replaced(join).await?,

@@ -88,8 +88,8 @@ pub struct ClusterState {
     pub(super) reports: RwLock<Option<(Duration, Duration)>>,
     /// See `Topology::doubt_map`.
     pub(super) has_doubt: AtomicBool,
-    /// See `Topology::begin_takeover`.
-    pub(super) claim: RwLock<Option<Claim>>,
+    /// See `Topology::begin_takeover`. Beside the claim stands the epoch of the map that this node had then.
+    pub(super) claim: RwLock<Option<(Claim, u64)>>,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }

@@ -71,7 +71,7 @@ impl Topology {
     }
 
     fn own_claim(&self) -> Option<Claim> {
-        self.cluster.claim.read().clone()
+        self.cluster.claim.read().clone().map(|(claim, _)| claim)
     }
 
     /// Whether this set has a [`claim`](Self::claim).
@@ -86,7 +86,7 @@ impl Topology {
 
     /// Begins a takeover, if this node is in a cluster.
     pub(crate) fn begin_takeover(&self, claim: Claim) {
-        *self.cluster.claim.write() = self.placement().and(Some(claim));
+        *self.cluster.claim.write() = self.placement().map(|own| (claim, own.map.epoch));
     }
 
     /// Stores the firm claim of this primary in the configuration, if the format has that field.
@@ -125,6 +125,28 @@ impl Topology {
     pub(crate) fn drop_claim(&self) -> Result<()> {
         *self.cluster.claim.write() = None;
         self.old_primary_knows().and(self.settle_origin())
+    }
+
+    /// Whether this member has learnt from its log that the other members have completed the takeover that it claims. Its claim
+    /// would then displace a later successor.
+    pub(crate) fn has_spent_claim(&self) -> bool {
+        let Some((_, claimed_at)) = self.cluster.claim.read().clone() else { return false };
+        let Some(own) = self.placement().filter(|_| self.log.is_member()) else { return false };
+        // Older formats keep only the new epoch.
+        let accepted_at = match self.config.format_version() {
+            FORMAT_OPERATIONS.. => self.takeovers().get(&own.own).map(|(epoch, _)| *epoch),
+            _ => Some(own.map.epoch),
+        };
+        accepted_at > Some(claimed_at)
+    }
+
+    /// Removes a [spent claim](Self::has_spent_claim), also from this member's files. The member remains a copy.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn drop_spent_claim(&self) -> Result<()> {
+        *self.cluster.claim.write() = None;
+        Origin::undo_attach(&*self.storage.vfs, self.storage.data_dir())
     }
 
     /// Whether this node has a claim from its own files.

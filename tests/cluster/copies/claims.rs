@@ -87,6 +87,43 @@ fn an_attached_copy_takes_over_after_a_restart() {
     }
 }
 
+/// Regression: it took over with the data from before the second replacement, and the cluster lost the successor's writes.
+#[test]
+fn a_member_that_has_missed_the_takeover_for_which_it_was_attached_displaces_no_later_successor() {
+    for (format, restarts) in [(4, false), (3, true)] {
+        let (mut live, key) = start(3, format);
+        replace_by_copy(&mut live, &key);
+        live[1..].iter().for_each(|node| _ = node.run_offline("cluster attach").is(0, &[]));
+        live[1..3].iter_mut().for_each(Node::spawn);
+        eventually(|| put(&live[0], &key, "back") < 300);
+        let mut successor = live.site.start("successor", &["--replica-of", &url(&live[1])]);
+        eventually(|| has(&successor, &key, "back"));
+        live[1..3].iter_mut().for_each(Node::kill);
+        successor.insist("POST", "/v1/promote", b"");
+        eventually(|| put(&live[0], &key, "last") < 300);
+        successor.kill();
+
+        // A primary that doubts its map passes its log on, but confirms nothing. The late member then has the longest log.
+        live[1].serve();
+        eventually(|| live[1].health().contains(REPLACED));
+        live[0].kill();
+        live[3].serve();
+        eventually(|| live[1].info("role") == "master" && term(&live[3]) == term(&live[1]));
+        live[1].kill();
+        if restarts {
+            let origin = live[3].data_dir.join("ORIGIN");
+            eventually(|| fs::read_to_string(&origin).unwrap().contains(r#""attached":false"#));
+            live[3].restart();
+        }
+        live[0].serve();
+        live[2].spawn();
+        live[3].says(REPLACED);
+        assert!(lists(&live[0], 1, &successor));
+        successor.serve();
+        eventually(|| has(&live[0], &key, "last"));
+    }
+}
+
 #[test]
 fn a_move_is_recorded_although_the_first_report_only_updates_the_first_set() {
     let Live { sets: [mut first, mut second], keys: [_, key], .. } = Live::start();

@@ -160,6 +160,17 @@ impl Origin {
         }
     }
 
+    /// Marks an attached directory as a plain copy. Keeps any other mark.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn undo_attach(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+        match Stamp::load(vfs, dir)? {
+            Some(Stamp { attached: true, socket, .. }) => Origin::Copied.save(vfs, dir, socket.as_deref()),
+            _ => Ok(()),
+        }
+    }
+
     /// Replaces `ORIGIN` atomically, unless it says this already. On `Ok` it survives a power failure.
     ///
     /// # Errors
