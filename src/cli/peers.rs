@@ -158,10 +158,18 @@ pub(super) fn opening(
         let (status, extras) =
             answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
         let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
-        let is_later = status.is_primary() && !extras.awaits_cluster && order().is_some_and(Ordering::is_le);
-        (is_later && runtime.block_on(wait_until_confirmed(left, key.as_ref(), waiting)))
-            .then_some(())
-            .ok_or_else(|| "it is not a later primary of this data".to_owned())
+        if !status.is_primary() || extras.awaits_cluster || !order().is_some_and(Ordering::is_le) {
+            return Err("it is not a later primary of this data".to_owned());
+        }
+        if !extras.is_unconfirmed_member {
+            return Ok(());
+        }
+        waiting(&format!(
+            "the set of {left} is cut off from its cluster, which may have replaced it by this node: start the other sets, or stop \
+             that set"
+        ));
+        let is_confirmed = runtime.block_on(wait_until_confirmed(left, &status, key.as_ref()));
+        is_confirmed.then_some(()).ok_or_else(|| "the cluster has not confirmed its set".to_owned())
     };
     let primary = match outdated.map(|left| (left, check_overtaken(left))) {
         Some((left, Ok(()))) => left.clone(),

@@ -145,8 +145,9 @@ impl Topology {
     /// # Errors
     /// `Io`.
     pub(crate) fn drop_spent_claim(&self) -> Result<()> {
+        Origin::undo_attach(&*self.storage.vfs, self.storage.data_dir())?;
         *self.cluster.claim.write() = None;
-        Origin::undo_attach(&*self.storage.vfs, self.storage.data_dir())
+        Ok(())
     }
 
     /// Whether this node has a claim from its own files.

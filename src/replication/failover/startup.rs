@@ -2,7 +2,7 @@
 //!
 //! A successor that the primary cannot ask sends a [`Notice`]. A node that was promoted itself sends one meanwhile.
 
-use std::{convert::identity, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::identity, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{Role, vfs::Vfs};
@@ -27,7 +27,7 @@ use crate::{
     },
     replication::{
         peer::{Peer, status_of},
-        status::{Extras, Status},
+        status::Status,
     },
     sync::Mutex,
 };
@@ -175,13 +175,7 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
-        let search = async {
-            let found = ask_all(own, replicas, primary.key, primary.is_own).await?;
-            let waiting = |why: &str| tracing::warn!("waiting for a possible successor: {why}");
-            (decision.left.is_none() || wait_until_confirmed(&found, primary.key, waiting).await)
-                .then_some(found)
-        };
-        self.finish(search, identity)
+        self.finish(ask_all(own, replicas, primary.key, primary.is_own), identity)
     }
 
     /// Blocks until the `search` ends or a notice arrives, whose sender is passed to `noticed`.
@@ -220,28 +214,26 @@ impl Search {
     }
 }
 
-/// Waits while the cluster has not confirmed the set of the member `at`, and returns false if that is then no primary any more.
+/// Waits until the cluster confirms the set of the member `at`, which has sent `status`. False if that set loses its quorum first.
 ///
 /// A replaced set can reach the term of its successor by elections. So only the cluster can tell a promoted node which of the two is
 /// current. Following the wrong one would stop the writes, and serving beside the right one would lose them.
-pub(crate) async fn wait_until_confirmed(
-    at: &Address,
-    key: Option<&PeerKey>,
-    waiting: impl Fn(&str),
-) -> bool {
-    let mut answer = status_of(at, key).await;
-    let is_unconfirmed = |(_, extras): &(Status, Extras)| extras.is_unconfirmed_member;
-    if !answer.as_ref().is_ok_and(is_unconfirmed) {
-        return true;
+pub(crate) async fn wait_until_confirmed(at: &Address, status: &Status, key: Option<&PeerKey>) -> bool {
+    let members =
+        Vec::from_iter(status.members.iter().filter_map(|name| Address::named(name, at.host()).ok()));
+    loop {
+        // This node may reach a member only by the name that it was given.
+        let answers = join_all(members.iter().chain([at]).map(|member| status_of(member, key))).await;
+        let is_member = |its: &Status| its.data_set == status.data_set && !its.members.is_empty();
+        let answers = answers.into_iter().flatten().filter(|(its, _)| is_member(its));
+        let running = BTreeMap::from_iter(answers.map(|answer| (answer.1.run_id.clone(), answer)));
+        match running.values().find(|(its, _)| its.is_primary()) {
+            Some((_, extras)) if !extras.is_unconfirmed_member => return true,
+            // The last member of a replaced set has no quorum to detach with.
+            None if 2 * running.len() <= members.len() => return false,
+            _ => sleep(AGAIN).await,
+        }
     }
-    waiting(&format!(
-        "the set of {at} is cut off from its cluster, which may have replaced it by this node: start the other sets, or stop that set"
-    ));
-    while answer.as_ref().is_ok_and(is_unconfirmed) {
-        sleep(AGAIN).await;
-        answer = status_of(at, key).await;
-    }
-    answer.is_ok_and(|(status, _)| status.is_primary())
 }
 
 /// Logs that a starting primary will follow this node.

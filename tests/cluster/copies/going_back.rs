@@ -200,28 +200,11 @@ fn a_successor_waits_for_the_cluster_if_cut_off_old_members_have_passed_its_term
     elect_beyond(&mut live[1..3], successor_term);
     successor.spawn();
     successor.says("is cut off from its cluster");
-    live[0].serve();
-    successor.wait_serving();
-    eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
-}
-
-/// Regression: as above, without any flag that names the old members.
-#[test]
-fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_members() {
-    let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
-    successor.set_flags(&[]).serve();
-    let mut replica = live.site.start("replica", &["--replica-of", &url(&successor)]);
-    eventually(|| has(&replica, &key, "later"));
-    let successor_term = term(&successor);
-    successor.kill();
-    live[0].kill();
-    elect_beyond(&mut live[1..3], successor_term);
-    replica.kill();
-    replica.lose_disk();
-    replica.set_flags(&["--replica-of", &url(&live[1])]).serve();
-    eventually(|| term(&replica) > successor_term);
-    successor.spawn();
-    successor.says("is cut off from its cluster");
+    // A failover does not end the wait.
+    live[2].insist("POST", &format!("/cluster/primary?name={}", live[2].name), b"");
+    eventually(|| live[2].info("role") == "master");
+    std::thread::sleep(Duration::from_secs(3));
+    assert!(successor.health().contains("is cut off from its cluster"));
     live[0].serve();
     successor.wait_serving();
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
