@@ -21,6 +21,11 @@ fn start_and_kill(copies: &mut [Node], key: &str) {
     copies.iter_mut().for_each(Node::kill);
 }
 
+/// Waits until a node has removed the mark of `cluster attach`.
+fn wait_for_end_of_attach(node: &Node) {
+    eventually(|| fs::read_to_string(node.data_dir.join("ORIGIN")).unwrap().contains(r#""attached":false"#));
+}
+
 /// Waits until no node of a replaced set can report for it any more.
 fn wait_for_step_down(set: &[Node]) {
     eventually(|| match set {
@@ -96,6 +101,7 @@ fn a_member_that_has_missed_the_takeover_for_which_it_was_attached_displaces_no_
         live[1..].iter().for_each(|node| _ = node.run_offline("cluster attach").is(0, &[]));
         live[1..3].iter_mut().for_each(Node::spawn);
         eventually(|| put(&live[0], &key, "back") < 300);
+        live[1..3].iter().for_each(wait_for_end_of_attach);
         let mut successor = live.site.start("successor", &["--replica-of", &url(&live[1])]);
         eventually(|| has(&successor, &key, "back"));
         live[1..3].iter_mut().for_each(Node::kill);
@@ -111,8 +117,7 @@ fn a_member_that_has_missed_the_takeover_for_which_it_was_attached_displaces_no_
         eventually(|| live[1].info("role") == "master" && term(&live[3]) == term(&live[1]));
         live[1].kill();
         if restarts {
-            let origin = live[3].data_dir.join("ORIGIN");
-            eventually(|| fs::read_to_string(&origin).unwrap().contains(r#""attached":false"#));
+            wait_for_end_of_attach(&live[3]);
             live[3].restart();
         }
         live[0].serve();
