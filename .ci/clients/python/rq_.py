@@ -1,8 +1,11 @@
 """RQ: a worker process with a scheduler runs jobs from two queues."""
 
+import os
+import signal
 import subprocess
 import sys
 from datetime import timedelta
+from functools import partial
 
 from checked import done, same, until, url
 from redis import Redis  # type: ignore[import-not-found]
@@ -17,7 +20,8 @@ soon = usual.enqueue_in(timedelta(seconds=1), "operator.neg", 2)
 later = usual.enqueue_in(timedelta(hours=1), "operator.neg", 1)
 same("status of a dependent job", dependent.get_status(), "deferred")
 
-worker = subprocess.Popen([sys.executable, "-m", "rq.cli", "worker", "--url", url, "--with-scheduler", "urgent", "usual"], stdout=sys.stderr)
+command = [sys.executable, "-m", "rq.cli", "worker", "--url", url, "--with-scheduler", "urgent", "usual"]
+worker = subprocess.Popen(command, stdout=sys.stderr, process_group=0)
 try:
     until("results", lambda: [job.return_value() for job in products], [3 * number for number in range(10)])
     until("result of a dependent job", dependent.return_value, -7)
@@ -29,8 +33,14 @@ try:
     same("a result that is waited for", usual.enqueue("operator.add", 2, 3).latest_result(timeout=60).return_value, 5)
     same("scheduled jobs", usual.scheduled_job_registry.get_job_ids(), [later.id])
     same("workers", Worker.count(connection=connection), 1)
-finally:
+    channels = partial(connection.pubsub_channels, "rq:pubsub:*")
+    same("channels of workers", len(channels()), 1)
     worker.terminate()
-    worker.wait(60)
+    until("workers after a shutdown", lambda: Worker.count(connection=connection), 0)
+    until("channels after a shutdown", channels, [])
+finally:
+    # The worker may sleep for another minute, with any server: RQ unsubscribes before it stops the thread that reads the channel.
+    os.killpg(worker.pid, signal.SIGKILL)
+    worker.wait()
 
 done("RQ", "rq", "a worker on two queues: results, dependencies, delayed jobs, retries, failures")
