@@ -212,7 +212,6 @@ impl Service {
     ) -> Result<Outcome> {
         let (node, key, condition, level) =
             (&self.node, call.key(&op.key), op.guard.condition(), call.durability);
-        node.topology().refuse_fenced()?;
         match &op.action {
             Action::Get => {
                 let entry = node.get_in(key).await?.ok_or_else(Error::key_not_found)?;

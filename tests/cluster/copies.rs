@@ -28,7 +28,7 @@ use crate::{
     grpc::{self, messages::GetRequest},
     support::{
         Cluster, Node, ReplyExt, Run, Security, Site, budget,
-        client::Reply,
+        client::{Reply, connect},
         endpoint::{JSON, ONE, key_target},
         gate::Gate,
         ports::free_address,
@@ -38,6 +38,7 @@ use crate::{
 
 const REFUSED: &str = "does not replace a replica set that still answers";
 const REPLACED: &str = "other nodes have replaced its set";
+const UNCONFIRMED: &str = "confirms its map";
 
 /// Two sets of one node, and a key of each with the value `live`.
 struct Live {
@@ -120,7 +121,7 @@ fn promote(node: &Node) {
 /// Backs a set up with these flags, and restores it.
 fn restore(node: &Node, flags: &str) -> PathBuf {
     let Node { site, name, .. } = node;
-    site.run(&format!("backup --one-set {} {flags} {name}-backup", url(node))).is(0, &[]);
+    site.run(&format!("backup --one-set {} {flags} {name}-backup", node.url())).is(0, &[]);
     site.run(&format!("restore {name}-backup --to {name}-restored")).is(0, &[]);
     site.path(&format!("{name}-restored"))
 }

@@ -3,7 +3,8 @@
 //! A read returns when its result is as durable as the server promises. A write returns at once, with an [`AckBarrier`] that its
 //! reply must wait for; see `ack`. `transaction` combines several reads and writes.
 //!
-//! The engine checks limits, levels and content types, in one place for all protocols.
+//! The engine checks limits, levels and content types, in one place for all protocols. The fence of a set is checked just before the
+//! engine is called, because it may have come while the request waited for an election, its body or room.
 
 pub(crate) mod page;
 pub(crate) mod search;
@@ -68,13 +69,15 @@ impl Node {
     /// Reads an entry; counts as an access.
     ///
     /// # Errors
-    /// `InvalidKey`, `KeyTooLarge`; `WalWriteFailed` if the result depends on a write that the stopped log may have lost.
+    /// `InvalidKey`, `KeyTooLarge`; `WalWriteFailed` if the result depends on a write that the stopped log may have lost;
+    /// `Moving` if the set is fenced.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
         self.get_in(key.into()).await
     }
 
     /// As [`Node::get`], in any database.
     pub(crate) async fn get_in(&self, key: Key<'_>) -> Result<Option<Entry>> {
+        self.topology.refuse_fenced()?;
         self.engine.check_key(key).map_err(Error::from_engine)?;
         Ok(self.engine.get(key).await.map_err(Error::from_engine)?.map(|entry| self.shown(entry)))
     }
@@ -89,6 +92,7 @@ impl Node {
 
     /// As [`Node::peek`], in any database.
     pub(crate) async fn peek_in(&self, key: Key<'_>) -> Result<Option<Entry>> {
+        self.topology.refuse_fenced()?;
         self.engine.check_key(key).map_err(Error::from_engine)?;
         Ok(self.engine.peek(key).await.map_err(Error::from_engine)?.map(|entry| self.shown(entry)))
     }
@@ -131,7 +135,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::check`]; `PreconditionFailed`, `Overloaded`, `StorageFull`, `CacheFull`, `CacheTooSmall`,
-    /// `WalWriteFailed`, `ShuttingDown`.
+    /// `WalWriteFailed`, `ShuttingDown`, `Moving`.
     pub async fn put(&self, put: &Put<'_>) -> Result<Written> {
         self.put_in(0, put).await
     }
@@ -246,6 +250,7 @@ impl Node {
         bytes: usize,
         mut op: impl FnMut() -> emberkeep_storage::Result<Commit<T>>,
     ) -> Result<(T, u64, AckBarrier)> {
+        self.topology.refuse_fenced()?;
         let commit = match op() {
             Err(error) if error.kind() == ErrorKind::Overloaded => {
                 Box::pin(self.submit_when_there_is_room(bytes, op)).await
@@ -264,6 +269,7 @@ impl Node {
         let mut give_up = None;
         loop {
             self.log.room_for_retry(bytes).await?;
+            self.topology.refuse_fenced()?;
             // The wait for a long write on a slow link does not count.
             give_up.take_if(|_| self.log.is_replicating());
             let give_up = *give_up.get_or_insert_with(|| Instant::now() + READY_WAIT);

@@ -279,7 +279,7 @@ impl Topology {
     /// # Errors
     /// As [`refuse_if_fenced`].
     pub fn refuse_fenced(&self) -> Result<()> {
-        refuse_if_fenced(self.is_fenced())
+        refuse_if_fenced(self.is_refused())
     }
 
     /// As [`is_fenced`](Self::is_fenced), but by the current configuration.

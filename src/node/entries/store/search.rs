@@ -40,6 +40,7 @@ impl Node {
         search: Search,
         from: Cursor,
     ) -> Result<(ScanPage, AckBarrier)> {
+        self.topology.refuse_fenced()?;
         let (node, mut barrier) = (self.clone(), AckBarrier::default());
         if search.pattern.is_none() && search.data_type.is_none() && !search.largest {
             return Ok((node.scan(from, search.prefix(), search.limit, &mut barrier), barrier));
