@@ -32,7 +32,7 @@ impl Cluster {
         target: &mut Option<Target>,
         join: Option<&Address>,
     ) -> Result<()> {
-        // A member has applied its whole log before it leads, so this is read before the claim is judged.
+        // The role is read before the claim: a member that already leads has applied its whole log, and so knows if its claim is spent.
         let (node, leads) = (self.node.clone(), self.leads());
         if node.topology().has_spent_claim() {
             let node = node.clone();

@@ -152,12 +152,7 @@ impl Origin {
     /// # Errors
     /// `Io`.
     pub(crate) fn settle(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        match Stamp::load(vfs, dir)? {
-            Some(Stamp { attached: true, socket, .. } | Stamp { file: None, socket, .. }) => {
-                Origin::Original.save(vfs, dir, socket.as_deref())
-            }
-            _ => Ok(()),
-        }
+        Origin::Original.replace_if(vfs, dir, |stamp| stamp.attached || stamp.file.is_none())
     }
 
     /// Marks an attached directory as a plain copy. Keeps any other mark.
@@ -165,10 +160,13 @@ impl Origin {
     /// # Errors
     /// `Io`.
     pub(crate) fn undo_attach(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        match Stamp::load(vfs, dir)? {
-            Some(Stamp { attached: true, socket, .. }) => Origin::Copied.save(vfs, dir, socket.as_deref()),
-            _ => Ok(()),
-        }
+        Origin::Copied.replace_if(vfs, dir, |stamp| stamp.attached)
+    }
+
+    /// Saves this mark in place of one that `is_outdated`, and keeps the socket.
+    fn replace_if(&self, vfs: &dyn Vfs, dir: &Path, is_outdated: fn(&Stamp) -> bool) -> Result<()> {
+        let outdated = Stamp::load(vfs, dir)?.filter(is_outdated);
+        outdated.map_or(Ok(()), |stamp| self.save(vfs, dir, stamp.socket.as_deref()))
     }
 
     /// Replaces `ORIGIN` atomically, unless it says this already. On `Ok` it survives a power failure.
