@@ -7,10 +7,7 @@ use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{Lsn, SnapshotCopy};
-use futures_util::{
-    FutureExt,
-    future::{OptionFuture, join3},
-};
+use futures_util::{FutureExt, future::join3};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::{
@@ -109,10 +106,14 @@ async fn run(node: &Node, key: Option<&PeerKey>) {
             }
             Order::Lead(left) => {
                 copying = None;
-                let tell =
-                    OptionFuture::from(left.as_ref().map(|left| tell_old_primary(node, left, key.cloned())));
+                let tell = async {
+                    if let Some(left) = left {
+                        tell_old_primary(node, left, key.cloned()).await;
+                    }
+                    rivals::watch_replaced_set(node, key).await
+                };
                 tokio::select! {
-                    (_, (), never) = join3(tell, watch_replicas(node, key), rivals::watch_siblings(node, key)) => match never {},
+                    (never, (), _) = join3(tell, watch_replicas(node, key), rivals::watch_siblings(node, key)) => match never {},
                     changed = orders.changed() => if changed.is_ok() { continue },
                 }
             }

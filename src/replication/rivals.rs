@@ -12,7 +12,7 @@ use super::{
     peer::{
         ANSWERS_WITHIN,
         NoReply::{self, Lost, NotReady, Refused},
-        Peer,
+        Peer, status_of,
     },
     sources::{has_same_data, third_nodes},
     status::{Extras, Status},
@@ -110,6 +110,32 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> ! {
                 node.topology().note_rival(&format!("the read replica {rival} was promoted too"));
             }
         }
+        sleep(AGAIN).await;
+    }
+}
+
+/// Makes `/health` of a promoted node warn while the set that it has replaced in a cluster takes writes, as that does while it reaches
+/// no other set. The node only asks: after a notice, an original that the cluster has gone back to would follow it.
+pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! {
+    let replaced = node.topology().replaced_nodes().unwrap_or_default();
+    if replaced.is_empty() || node.placement().is_none() {
+        pending::<!>().await;
+    }
+    let check = async |at: &Address| {
+        let Ok(Ok((status, extras))) = timeout(ANSWERS_WITHIN, status_of(at, key)).await else { return };
+        // A member names a primary only while its set has one.
+        let takes_writes = status.is_primary() || !status.members.is_empty() && status.primary.is_some();
+        if takes_writes
+            && has_same_data(node, &status)
+            && !extras.awaits_cluster
+            && extras.run_id != node.run_id()
+        {
+            node.topology()
+                .note_rival(&format!("{at} belongs to the set that this node has replaced, stop that set"));
+        }
+    };
+    loop {
+        join_all(replaced.iter().map(check)).await;
         sleep(AGAIN).await;
     }
 }

@@ -77,6 +77,18 @@ impl Topology {
         self.sources.lock().sources.clone()
     }
 
+    /// The old primary of this promoted node, and its other former sources. Reads a file.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn replaced_nodes(&self) -> Result<Vec<Address>> {
+        let Some(left) = self.decision()?.left else { return Ok(Vec::new()) };
+        let mut nodes = self.sources().unwrap_or_default().nodes;
+        nodes.retain(|source| *source != left);
+        nodes.push(left);
+        Ok(nodes)
+    }
+
     /// The nodes that are asked after a restart, as in [`Decision::replicas`]. Reads a file.
     ///
     /// # Errors
