@@ -23,7 +23,7 @@ use crate::{
         role::{Decision, origin::Origin},
     },
     replication::{
-        failover::{History, Primary, WAITS_FOR_PRIMARY, wait_until_confirmed},
+        failover::{History, LaterNode, Primary, WAITS_FOR_PRIMARY},
         follower::{Limits, Status, last_in_common},
         link,
         peer::Peer,
@@ -144,12 +144,6 @@ pub(super) fn opening(
     let outdated = flag.filter(|flag| decision.predates_promotion(flag, vfs, data_dir));
     // The flag may name the old primary in another way than `ROLE` does, or name an earlier one.
     decision.left = outdated.cloned().or(decision.left);
-    let waiting = |why: &str| {
-        tracing::warn!("waiting for the primary (--replica-of): {why}");
-        let status = format!("{WAITS_FOR_PRIMARY}: {why}");
-        notify::started(&status);
-        loading.set(status);
-    };
     // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
     let check_overtaken = |left: &Address| {
         let peer = Peer::new(left.clone(), key.clone());
@@ -157,19 +151,15 @@ pub(super) fn opening(
             .block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await });
         let (status, extras) =
             answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
-        let order = || History::of(components.vfs.clone(), data_dir)?.compare(&status);
-        if !status.is_primary() || extras.awaits_cluster || !order().is_some_and(Ordering::is_le) {
-            return Err("it is not a later primary of this data".to_owned());
+        let order = History::of(components.vfs.clone(), data_dir).and_then(|own| own.compare(&status));
+        let is_later = order.is_some_and(Ordering::is_le) && !extras.awaits_cluster;
+        if is_later && !status.members.is_empty() && extras.has_other_sets && !extras.has_recent_report {
+            loading.search.judge_after_load(LaterNode { at: left.clone(), runs: status.runs });
+            return Err("the cluster has not confirmed it".to_owned());
         }
-        if !extras.is_unconfirmed_member {
-            return Ok(());
-        }
-        waiting(&format!(
-            "the set of {left} is cut off from its cluster, which may have replaced it by this node: start the other sets, or stop \
-             that set"
-        ));
-        let is_confirmed = runtime.block_on(wait_until_confirmed(left, &status, key.as_ref()));
-        is_confirmed.then_some(()).ok_or_else(|| "the cluster has not confirmed its set".to_owned())
+        (is_later && status.is_primary())
+            .then_some(())
+            .ok_or_else(|| "it is not a later primary of this data".to_owned())
     };
     let primary = match outdated.map(|left| (left, check_overtaken(left))) {
         Some((left, Ok(()))) => left.clone(),
@@ -190,6 +180,12 @@ pub(super) fn opening(
                 return Ok(successor.map_or(Opening::Primary, |successor| Opening::Replica(successor, None)));
             }
         },
+    };
+    let waiting = |why: &str| {
+        tracing::warn!("waiting for the primary (--replica-of): {why}");
+        let status = format!("{WAITS_FOR_PRIMARY}: {why}");
+        notify::started(&status);
+        loading.set(status);
     };
     let first_contact =
         || runtime.block_on(link::first_contact(std::slice::from_ref(&primary), key.as_ref(), waiting));

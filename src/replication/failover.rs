@@ -14,7 +14,8 @@ use tokio::time::sleep;
 
 pub(crate) use self::{
     cluster_map::successor_in_maps,
-    startup::{Notice, Primary, Search, log_successor, wait_until_confirmed},
+    search::LaterNode,
+    startup::{Notice, Primary, Search, log_successor},
 };
 pub(super) use self::{
     cluster_map::{check_map, detach_if_replaced},

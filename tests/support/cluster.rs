@@ -182,7 +182,7 @@ impl Cluster {
     /// Makes a member the primary of its set.
     #[track_caller]
     pub fn transfer(&self, to: usize) {
-        self[to].insist("POST", &format!("/cluster/primary?name={}", self[to].name), b"");
+        self[to].take_lead();
         assert_eq!(self.primary_of(self.sets.iter().find(|set| set.contains(&to)).unwrap()), to);
     }
 

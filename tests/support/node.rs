@@ -274,6 +274,12 @@ impl Node {
         Run::of(self.site.tool(line).arg("--data-dir").arg(&self.data_dir))
     }
 
+    /// Asks this member to become the primary of its set.
+    #[track_caller]
+    pub fn take_lead(&self) {
+        self.insist("POST", &format!("/cluster/primary?name={}", self.name), b"");
+    }
+
     pub fn process(&self) -> &Process {
         self.process.as_ref().expect("the node was started")
     }

@@ -145,9 +145,9 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// Why a fenced set refuses a request.
-pub(in crate::node) const FENCED: &str = "this replica set is a copy or has missed a move of slots, and serves no key until the \
-                                 cluster confirms its map: stop the original of a copy, start the other sets, and remove lost ones \
-                                 with `cluster forget`; the first set needs one of its old addresses, or `--join` on the others";
+pub(in crate::node) const FENCED: &str = "this replica set is a copy, may have been replaced or has missed a move of slots, and serves no \
+                                 key until the cluster confirms its map: stop the original of a copy, start the other sets, and remove \
+                                 lost ones with `cluster forget`; the first set needs one of its old addresses, or `--join` on the others";
 
 /// # Errors
 /// `Moving`. Clients retry that, which suits the short overlap during a promotion.

@@ -21,7 +21,7 @@ use crate::{
             NoReply::{self, Lost, NotReady, Refused},
             Peer, status_of,
         },
-        status::{Extras, Status},
+        status::{Extras, Status, last_in_common},
     },
 };
 
@@ -101,6 +101,41 @@ impl History {
     }
 }
 
+/// A node of a cluster that is in a later term. It need not be a successor, because a replaced set raises its term by elections.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct LaterNode {
+    pub at: Address,
+    /// Its history, as in [`Status::runs`].
+    pub runs: Vec<(String, u64)>,
+}
+
+impl LaterNode {
+    /// Returns this node if it is the successor of the loaded `node`. Otherwise only the cluster knows which of the two is current, so
+    /// `node` serves no key until it is confirmed. Following could stop the writes of its set, and serving could lose them.
+    pub(super) fn follow_or_fence(self, node: &Node) -> Option<Address> {
+        let shared = last_in_common(&node.engine().runs(), &self.runs).map(|lsn| Lsn(lsn).term());
+        let has_own_term = shared == Some(node.stats().appended.term());
+        if has_own_term || !node.placement().is_some_and(|own| own.has_other_sets()) {
+            return Some(self.at);
+        }
+        tracing::warn!(
+            "{} has another history of this set, so this node serves no key until the cluster confirms its map",
+            self.at
+        );
+        node.topology().distrust_map();
+        None
+    }
+}
+
+/// What a starting primary learns from its read replicas.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Found {
+    /// The node to follow.
+    Successor(Address),
+    /// The node that one of them follows.
+    Later(LaterNode),
+}
+
 /// Continues the search while this node takes writes, and steps down for a successor. That may be down or cut off, or may not know
 /// the address of this node.
 pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&PeerKey>) {
@@ -143,28 +178,31 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
     }
 }
 
-/// The node that a starting primary must follow. `is_own` recognises the addresses of that primary.
+/// Asks the read replicas of a starting primary. `is_own` recognises the addresses of that primary.
 pub(super) async fn ask_all(
     own: History,
     replicas: Vec<Address>,
     key: Option<&PeerKey>,
     is_own: &dyn Fn(&Address) -> bool,
-) -> Option<Address> {
+) -> Option<Found> {
     let ask = async |at: Address| {
         let unknown =
             |why: &NoReply| tracing::info!("this server cannot ask {at} whether it was promoted: {why}");
         let (status, extras) = ask(&at, key, is_own).await.inspect_err(unknown).ok()??;
         // A replica may have been told to follow this node, although it cannot.
         Some(match extras.head_of(&at, &status).filter(|head| own.is_older_than(&status) && !is_own(head)) {
-            // The successor that this replica names may have been replaced in turn.
-            Some(head) => (None, Some(head)),
+            Some(at) if extras.has_other_sets => {
+                (None, Some(Found::Later(LaterNode { at, runs: status.runs })))
+            }
+            Some(head) => (None, Some(Found::Successor(head))),
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
         })
     };
     let (mut answers, mut followed) = (FuturesUnordered::from_iter(replicas.into_iter().map(ask)), None);
     while let Some(answer) = answers.next().await {
         match answer.unwrap_or_default() {
-            (Some(successor), _) => return Some(successor),
+            (Some(successor), _) => return Some(Found::Successor(successor)),
+            // The node that a replica follows may have been replaced in turn.
             (None, head) => followed = followed.or(head),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A successor that the primary cannot ask sends a [`Notice`]. A node that was promoted itself sends one meanwhile.
 
-use std::{collections::BTreeMap, convert::identity, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::{Address, PeerKey};
 use emberkeep_storage::{Role, vfs::Vfs};
@@ -15,7 +15,7 @@ use tokio::{
 use super::{
     AGAIN,
     cluster_map::{MAPS_WITHIN, successor_in_maps},
-    search::{History, ask_all},
+    search::{Found, History, LaterNode, ask_all},
 };
 use crate::{
     node::{
@@ -25,10 +25,7 @@ use crate::{
         role::{Decision, sources::StoredSources},
         takeover::Replaced,
     },
-    replication::{
-        peer::{Peer, status_of},
-        status::Status,
-    },
+    replication::peer::Peer,
     sync::Mutex,
 };
 
@@ -53,6 +50,8 @@ pub(crate) struct Search {
     known: watch::Sender<Option<Known>>,
     /// The sender of a valid notice.
     noticed: watch::Sender<Option<Address>>,
+    /// See [`Search::judge_after_load`].
+    later: Mutex<Option<LaterNode>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -96,7 +95,10 @@ pub fn find_successor(
     key: Option<&PeerKey>,
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Address>> {
-    Search::default().before_load(&Primary { vfs, data_dir, key, is_own: &is_own })
+    let search = Search::default();
+    let successor = search.before_load(&Primary { vfs, data_dir, key, is_own: &is_own })?;
+    // The caller has no second search after the load.
+    Ok(successor.or(search.later.lock().take().map(|later| later.at)))
 }
 
 impl Search {
@@ -124,10 +126,18 @@ impl Search {
                 return Ok(Some(replaced));
             }
         }
-        let Stage::Loading(since) = *self.stage.lock() else { return Ok(None) };
-        *self.stage.lock() = Stage::Loaded;
-        let successor = if since.elapsed() > LONG_LOAD { self.run(primary)? } else { self.noticed() };
-        Ok(successor.map(Replaced::By))
+        let (stage, mut successor) = (*self.stage.lock(), None);
+        if let Stage::Loading(since) = stage {
+            *self.stage.lock() = Stage::Loaded;
+            successor = if since.elapsed() > LONG_LOAD { self.run(primary)? } else { self.noticed() };
+        }
+        let later = self.later.lock().take().filter(|_| node.role() == Role::Primary);
+        Ok(successor.or_else(|| later?.follow_or_fence(node)).map(Replaced::By))
+    }
+
+    /// Keeps a possible successor for [`after_load`](Self::after_load), because only the loaded data has the history and the map.
+    pub fn judge_after_load(&self, later: LaterNode) {
+        *self.later.lock() = Some(later);
     }
 
     /// Whether this server could take writes without noticing a promotion that begins now.
@@ -175,7 +185,14 @@ impl Search {
             uninformed.retain(|at| !(primary.is_own)(at));
         }
         self.known.send_replace(Some(Known { own, senders, uninformed }));
-        self.finish(ask_all(own, replicas, primary.key, primary.is_own), identity)
+        Ok(match self.finish(ask_all(own, replicas, primary.key, primary.is_own), Found::Successor)? {
+            Some(Found::Successor(successor)) => Some(successor),
+            Some(Found::Later(later)) => {
+                self.judge_after_load(later);
+                None
+            }
+            None => None,
+        })
     }
 
     /// Blocks until the `search` ends or a notice arrives, whose sender is passed to `noticed`.
@@ -211,28 +228,6 @@ impl Search {
             }
         };
         join_all(uninformed.into_iter().map(inform)).await;
-    }
-}
-
-/// Waits until the cluster confirms the set of the member `at`, which has sent `status`. False if that set loses its quorum first.
-///
-/// A replaced set can reach the term of its successor by elections. So only the cluster can tell a promoted node which of the two is
-/// current. Following the wrong one would stop the writes, and serving beside the right one would lose them.
-pub(crate) async fn wait_until_confirmed(at: &Address, status: &Status, key: Option<&PeerKey>) -> bool {
-    let members =
-        Vec::from_iter(status.members.iter().filter_map(|name| Address::named(name, at.host()).ok()));
-    loop {
-        // This node may reach a member only by the name that it was given.
-        let answers = join_all(members.iter().chain([at]).map(|member| status_of(member, key))).await;
-        let is_member = |its: &Status| its.data_set == status.data_set && !its.members.is_empty();
-        let answers = answers.into_iter().flatten().filter(|(its, _)| is_member(its));
-        let running = BTreeMap::from_iter(answers.map(|answer| (answer.1.run_id.clone(), answer)));
-        match running.values().find(|(its, _)| its.is_primary()) {
-            Some((_, extras)) if !extras.is_unconfirmed_member => return true,
-            // The last member of a replaced set has no quorum to detach with.
-            None if 2 * running.len() <= members.len() => return false,
-            _ => sleep(AGAIN).await,
-        }
     }
 }
 

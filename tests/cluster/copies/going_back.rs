@@ -140,7 +140,7 @@ fn an_attached_successor_with_replica_of_refuses_to_start_while_the_original_is_
 /// Replaces a set of three by the read replica of its first member, which stores "later" in the key. Both end up stopped.
 fn replace_set_by_read_replica(mut live: Cluster) -> (Cluster, Node, String) {
     let key = live.key_of_set(2);
-    let mut successor = live.site.start("successor", &["--replica-of", &url(&live[1])]);
+    let mut successor = live.site.start("successor", &["--replica-of", &live[1].url()]);
     eventually(|| put(&live[0], &key, "live") < 300 && has(&successor, &key, "live"));
     live[1..].iter_mut().for_each(Node::kill);
     successor.insist("POST", "/v1/promote", b"");
@@ -170,7 +170,7 @@ fn an_attached_successor_does_not_follow_old_members_that_the_cluster_has_not_ac
 
 /// Sets of these sizes in the term of this hour, which a restored node begins and its slots pass on. A promotion adds only one.
 fn in_a_high_term(sizes: &[usize]) -> Cluster {
-    let mut live = Cluster::plan(&Site::new(), sizes, &[]);
+    let mut live = Cluster::plan(&Site::with(Security::TlsAndKeys), sizes, &[]);
     let mut restored = live.site.start(restore(&live.site.start("source", &[]), ""), &[]);
     restored.stop();
     live[0].data_dir = restored.data_dir.clone();
@@ -182,32 +182,100 @@ fn elect_beyond(members: &mut [Node], successor_term: u64) {
     members.iter_mut().for_each(Node::serve);
     eventually(|| {
         for member in members.iter().rev() {
-            member.insist("POST", &format!("/cluster/primary?name={}", member.name), b"");
+            member.take_lead();
             eventually(|| member.info("role") == "master");
         }
         term(&members[0]) > successor_term
     });
 }
 
+/// Starts a stopped node once to learn its term.
+fn term_of_stopped(node: &mut Node) -> u64 {
+    node.serve();
+    let term = term(node);
+    node.kill();
+    term
+}
+
+/// Starts a node that cannot tell whether it was replaced.
+#[track_caller]
+fn starts_fenced(node: &mut Node, key: &str) {
+    node.serve();
+    assert_eq!(put(node, key, "lost"), 503);
+    assert!(node.health().contains(UNCONFIRMED), "{}", node.health());
+}
+
 /// Regression: it took their election for a later promotion and followed them, and the set had no writer.
 #[test]
 fn a_successor_waits_for_the_cluster_if_cut_off_old_members_have_passed_its_term() {
     let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
-    successor.serve();
+    let successor_term = term_of_stopped(&mut successor);
+    live[0].kill();
+    elect_beyond(&mut live[1..3], successor_term);
+    starts_fenced(&mut successor, &key);
+    live[0].serve();
+    eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
+}
+
+/// Regression: it followed them, and the set had no writer.
+#[test]
+fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_members() {
+    let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
+    successor.set_flags(&[]).serve();
+    let mut replica = live.site.start("replica", &["--replica-of", &successor.url()]);
+    eventually(|| has(&replica, &key, "later"));
     let successor_term = term(&successor);
     successor.kill();
     live[0].kill();
     elect_beyond(&mut live[1..3], successor_term);
-    successor.spawn();
-    successor.says("is cut off from its cluster");
-    // A failover does not end the wait.
-    live[2].insist("POST", &format!("/cluster/primary?name={}", live[2].name), b"");
-    eventually(|| live[2].info("role") == "master");
-    std::thread::sleep(Duration::from_secs(3));
-    assert!(successor.health().contains("is cut off from its cluster"));
+    replica.kill();
+    replica.lose_disk();
+    replica.set_flags(&["--replica-of", &live[1].url()]).serve();
+    eventually(|| term(&replica) > successor_term);
+    starts_fenced(&mut successor, &key);
     live[0].serve();
-    successor.wait_serving();
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
+
+    // The replica still names the old members, which are detached by now.
+    successor.restart();
+    eventually(|| has(&live[0], &key, "last") && put(&live[0], &key, "again") < 300);
+}
+
+/// Regression: it acknowledged writes that the cluster never got.
+#[test]
+fn a_former_successor_takes_no_write_beside_a_cut_off_set_that_the_cluster_has_gone_back_to() {
+    let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
+    let successor_term = term_of_stopped(&mut successor);
+    for member in &live[1..] {
+        member.run_offline("cluster attach").is(0, &[]);
+    }
+    live[3].serve();
+    elect_beyond(&mut live[1..3], successor_term);
+    eventually(|| put(&live[0], &key, "last") < 300);
+    live.iter_mut().for_each(Node::kill);
+
+    live[1].serve();
+    starts_fenced(&mut successor, &key);
+    live[1].kill();
+    assert_eq!(put(&successor, &key, "lost"), 503);
+    live.iter_mut().for_each(Node::serve);
+    eventually(|| has(&live[0], &key, "last") && successor.info("role") == "slave");
+}
+
+/// Regression: after its restart it no longer called them, so no node reported the writes that they lost.
+#[test]
+fn a_restarted_successor_reports_cut_off_old_members_that_take_writes() {
+    let cluster = Cluster::plan(&Site::with(Security::TlsAndKeys), &[1, 3], &[]).start();
+    let (mut live, mut successor, key) = replace_set_by_read_replica(cluster);
+    live[0].kill();
+    successor.serve();
+    // Without the member that it has followed.
+    live[2..].iter_mut().for_each(Node::serve);
+    eventually(|| put(&live[2], &key, "lost") < 300);
+    eventually(|| successor.health().contains("another server takes writes"));
+    live[0].serve();
+    eventually(|| !successor.health().contains("another server takes writes"));
+    assert!(has(&live[0], &key, "later"));
 }
 
 /// No other set is left that could confirm it.
@@ -216,7 +284,7 @@ fn a_promoted_node_obeys_replica_of_the_last_set_of_a_cluster_in_a_later_term() 
     let mut live = in_a_high_term(&[3, 1]);
     live[3].kill();
     eventually(|| live[0].run("cluster forget 2 --accept-data-loss").code == Some(0));
-    let mut promoted = live.site.start("promoted", &["--replica-of", &url(&live[0])]);
+    let mut promoted = live.site.start("promoted", &["--replica-of", &live[0].url()]);
     eventually(|| put(&live[0], "key", "live") < 300 && has(&promoted, "key", "live"));
     live[..3].iter_mut().for_each(Node::kill);
     promoted.insist("POST", "/v1/promote", b"");
