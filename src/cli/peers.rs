@@ -144,7 +144,8 @@ pub(super) fn opening(
     let outdated = flag.filter(|flag| decision.predates_promotion(flag, vfs, data_dir));
     // The flag may name the old primary in another way than `ROLE` does, or name an earlier one.
     decision.left = outdated.cloned().or(decision.left);
-    // The old primary was promoted too. If the terms do not tell which was last, the flag decides.
+    // The old primary was promoted too. If the terms do not tell which was last, the flag decides. A member may also have reached its
+    // term by elections, so the search after the load judges it.
     let check_overtaken = |left: &Address| {
         let peer = Peer::new(left.clone(), key.clone());
         let answer = runtime
@@ -153,11 +154,12 @@ pub(super) fn opening(
             answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
         let order = History::of(components.vfs.clone(), data_dir).and_then(|own| own.compare(&status));
         let is_later = order.is_some_and(Ordering::is_le) && !extras.awaits_cluster;
-        if is_later && !status.members.is_empty() && extras.has_other_sets && !extras.has_recent_report {
-            loading.search.judge_after_load(LaterNode { at: left.clone(), runs: status.runs });
-            return Err("the cluster has not confirmed it".to_owned());
+        let is_primary = status.is_primary();
+        if is_later && !status.members.is_empty() && !extras.has_recent_report {
+            loading.search.judge_after_load(LaterNode { at: left.clone(), runs: status.runs, is_primary });
+            return Err("no other set of a cluster has confirmed it".to_owned());
         }
-        (is_later && status.is_primary())
+        (is_later && is_primary)
             .then_some(())
             .ok_or_else(|| "it is not a later primary of this data".to_owned())
     };

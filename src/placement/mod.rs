@@ -65,11 +65,6 @@ impl Placement {
         served
     }
 
-    /// Whether the map lists a set besides this one.
-    pub(crate) fn has_other_sets(&self) -> bool {
-        self.map.sets.keys().any(|set| *set != self.own)
-    }
-
     /// The slots of this set, also the frozen ones.
     pub(crate) fn owned(&self) -> Slots {
         self.map.sets.get(&self.own).map(|set| set.slots.clone()).unwrap_or_default()

@@ -125,17 +125,18 @@ pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! 
         let Ok(Ok((status, extras))) = timeout(ANSWERS_WITHIN, status_of(at, key)).await else { return };
         // A member names a primary only while its set has one.
         let takes_writes = status.is_primary() || !status.members.is_empty() && status.primary.is_some();
-        if takes_writes
-            && has_same_data(node, &status)
-            && !extras.awaits_cluster
-            && extras.run_id != node.run_id()
-        {
-            node.topology()
-                .note_rival(&format!("{at} belongs to the set that this node has replaced, stop that set"));
+        let is_other = has_same_data(node, &status) && extras.run_id != node.run_id();
+        if takes_writes && is_other && !extras.awaits_cluster {
+            let why = "the other sets of the cluster stop the outdated one once they reach it";
+            node.topology().note_rival(&format!("{at} belongs to the former set of this node; {why}"));
         }
     };
     loop {
-        join_all(replaced.iter().map(check)).await;
+        // A fenced node takes no writes, and the other set may be the current one.
+        if !node.topology().is_refused() {
+            let followers = node.replication().read_replicas();
+            join_all(replaced.iter().filter(|at| !followers.contains(at)).map(check)).await;
+        }
         sleep(AGAIN).await;
     }
 }

@@ -52,9 +52,7 @@ pub(crate) struct Extras {
     pub old_primary_knows: bool,
     /// This node would take over a set, and serves no key until the cluster accepts it.
     pub awaits_cluster: bool,
-    /// The cluster of this node has other sets. They may have replaced its set, whatever term that has elected since.
-    pub has_other_sets: bool,
-    /// The other sets have confirmed this primary lately.
+    /// The other sets of a cluster have confirmed this primary lately.
     pub has_recent_report: bool,
     /// The read replicas that read the log of this node.
     pub replicas: Vec<String>,
@@ -74,7 +72,6 @@ impl Extras {
             sources: sources.nodes.iter().map(Address::to_name).collect(),
             successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
             awaits_cluster: node.topology().awaits_cluster(),
-            has_other_sets: node.placement().is_some_and(|own| own.has_other_sets()),
             has_recent_report: node.topology().has_recent_report(),
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),

@@ -101,22 +101,27 @@ impl History {
     }
 }
 
-/// A node of a cluster that is in a later term. It need not be a successor, because a replaced set raises its term by elections.
+/// A node in a later term that may belong to a replica set. It need not be a successor, because a replaced set raises its term by
+/// elections.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LaterNode {
     pub at: Address,
     /// Its history, as in [`Status::runs`].
     pub runs: Vec<(String, u64)>,
+    /// It is a primary, or was one when a replica last reached it.
+    pub is_primary: bool,
 }
 
 impl LaterNode {
-    /// Returns this node if it is the successor of the loaded `node`. Otherwise only the cluster knows which of the two is current, so
-    /// `node` serves no key until it is confirmed. Following could stop the writes of its set, and serving could lose them.
+    /// Returns this node if the loaded `node` must follow it. If their histories have diverged, only their cluster knows which is
+    /// current, so `node` serves no key until it is confirmed. Following could stop the writes of its set, and serving could lose them.
     pub(super) fn follow_or_fence(self, node: &Node) -> Option<Address> {
         let shared = last_in_common(&node.engine().runs(), &self.runs).map(|lsn| Lsn(lsn).term());
         let has_own_term = shared == Some(node.stats().appended.term());
-        if has_own_term || !node.placement().is_some_and(|own| own.has_other_sets()) {
-            return Some(self.at);
+        let has_other_sets =
+            node.placement().is_some_and(|own| own.map.sets.keys().any(|set| *set != own.own));
+        if has_own_term && self.is_primary || !has_other_sets {
+            return self.is_primary.then_some(self.at);
         }
         tracing::warn!(
             "{} has another history of this set, so this node serves no key until the cluster confirms its map",
@@ -191,8 +196,9 @@ pub(super) async fn ask_all(
         let (status, extras) = ask(&at, key, is_own).await.inspect_err(unknown).ok()??;
         // A replica may have been told to follow this node, although it cannot.
         Some(match extras.head_of(&at, &status).filter(|head| own.is_older_than(&status) && !is_own(head)) {
-            Some(at) if extras.has_other_sets => {
-                (None, Some(Found::Later(LaterNode { at, runs: status.runs })))
+            // The other members of a set are sources of its replicas. Otherwise this node follows before it begins a run of its own.
+            Some(at) if !extras.sources.is_empty() => {
+                (None, Some(Found::Later(LaterNode { at, runs: status.runs, is_primary: true })))
             }
             Some(head) => (None, Some(Found::Successor(head))),
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),

@@ -241,6 +241,41 @@ fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_m
     eventually(|| has(&live[0], &key, "last") && put(&live[0], &key, "again") < 300);
 }
 
+/// Regression: it followed them, because their map had no other set.
+#[test]
+fn a_successor_does_not_follow_old_members_from_before_its_cluster() {
+    let mut live = in_a_high_term(&[3]);
+    let mut successor = live.site.start("successor", &["--replica-of", &live[0].url()]);
+    eventually(|| put(&live[0], "key", "live") < 300 && has(&successor, "key", "live"));
+    live.iter_mut().for_each(Node::kill);
+    successor.insist("POST", "/v1/promote", b"");
+    let second = live.site.start("second", &["--join", &successor.url()]);
+    successor.wait_status("the moves", |status| status["cluster"]["sets"][1]["slots"] == 8192);
+    let (key, successor_term) = (store_own_key(&successor), term(&successor));
+    successor.kill();
+    elect_beyond(&mut live[..2], successor_term);
+    successor.serve();
+    assert_eq!(successor.info("role"), "master");
+    eventually(|| has(&second, &key, "live") && put(&second, &key, "last") < 300);
+}
+
+#[test]
+fn an_original_follows_a_successor_that_only_the_end_of_its_chain_knows() {
+    let Live { sets: [mut first, mut original], keys: [_, key], site } = Live::start();
+    let mut successor = site.start("successor", &["--replica-of", &url(&original)]);
+    let mut middle = site.start("middle", &["--replica-of", &url(&successor)]);
+    let end = site.start("end", &["--replica-of", &url(&middle)]);
+    eventually(|| fs::read_to_string(original.data_dir.join("ROLE")).unwrap().contains(&url(&end)));
+    let old_term = term(&original);
+    original.kill();
+    site.run(&format!("promote --force {}", url(&successor))).is(0, &[]);
+    eventually(|| {
+        term(&end) > old_term && end.json("/v1/log/status")["head"] == format!(":{}", successor.http.port())
+    });
+    [&mut first, &mut successor, &mut middle].into_iter().for_each(Node::kill);
+    starts_behind(&mut original, &successor, &key);
+}
+
 /// Regression: it acknowledged writes that the cluster never got.
 #[test]
 fn a_former_successor_takes_no_write_beside_a_cut_off_set_that_the_cluster_has_gone_back_to() {

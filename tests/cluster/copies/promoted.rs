@@ -207,6 +207,8 @@ fn a_set_in_service_does_not_step_down_for_a_refused_replica_that_reaches_it_lat
         original.restart();
         assert_eq!(original.info("role"), "master");
         eventually(|| live.sets.iter().all(|node| has(node, key, "later")));
+        // It takes no writes, and would take over if an operator stopped the original.
+        assert!(!replica.health().contains("another server takes writes"), "{}", replica.health());
     }
 }
 
