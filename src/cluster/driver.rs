@@ -48,7 +48,7 @@ use crate::{
 /// The driver checks for work at least this often.
 const TICK: Duration = Duration::from_millis(250);
 /// Interval of the reports to the first set.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+pub(super) const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How often the keys of recent reads are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// If slots are frozen for this time, the new set has probably failed. The last steps of a move take some ten round trips.

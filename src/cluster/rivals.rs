@@ -7,8 +7,10 @@ use std::{fmt::Display, sync::Arc};
 
 use emberkeep_client::Address;
 use futures_util::future::{join, join_all};
+use tokio::time::sleep;
 
 use super::{
+    driver::REPORT_EVERY,
     handlers::Cluster,
     sets::{STILL_ANSWERS, Transport},
 };
@@ -43,14 +45,17 @@ impl Cluster {
         }
     }
 
-    /// Asks at the startup of a member, so that a replaced set serves nothing after its election. Only its primary can tell whether
-    /// the member is merely behind.
+    /// Asks at the startup of a member, so that a replaced set serves nothing after its election. It asks again while it has no quorum,
+    /// as when the other members have detached. Only its primary can tell whether the member is merely behind.
     pub(super) async fn doubt_if_replaced(self: Arc<Self>, join: Option<Address>) {
-        if self.members.is_some()
-            && let Ok(Some(_)) = self.transport.successor(&self.node, join.as_ref()).await
-        {
-            self.node.topology().doubt_map();
-            self.news.notify_one();
+        let mut is_due = true;
+        while self.members.is_some() {
+            if is_due && let Ok(Some(_)) = self.transport.successor(&self.node, join.as_ref()).await {
+                self.node.topology().doubt_map();
+                self.news.notify_one();
+            }
+            sleep(REPORT_EVERY).await;
+            is_due = self.node.log().set_view().lacks_quorum && !self.node.topology().distrusts_map();
         }
     }
 
@@ -122,6 +127,16 @@ impl Cluster {
                 tracing::warn!("{}", error.detail());
             }
         })
+    }
+
+    /// The error of a first set that has refused this set's later map. Unless this set takes over, the rival is that of another one,
+    /// as when `--join` leads to replaced nodes. This set then keeps serving, as it does while the first set is silent.
+    pub(super) fn refusal_of_map(&self, error: Error) -> Error {
+        if error.code() != Code::Fork || self.node.topology().is_taking_over() {
+            return error;
+        }
+        self.node.topology().note_conflict(error.detail());
+        Error::new(Code::Behind, error.detail())
     }
 
     /// Prepares a map that another set has sent, if it is newer.

@@ -127,3 +127,32 @@ fn a_single_successor_of_the_first_set_drops_the_lost_members_from_the_map() {
     live[0].restart();
     eventually(|| has(&live[3], &key, "later"));
 }
+
+/// Regression: the refusal of its map fenced it.
+#[test]
+fn a_set_keeps_serving_if_its_old_join_leads_to_a_replaced_first_set() {
+    let mut live = Live::with(Security::Keys);
+    replace_and_kill(&mut live, 0);
+    let [original, second] = &mut live.sets;
+    second.kill();
+    original.serve();
+    // At its old address, the original would ask it first, and step down.
+    second.renumber();
+    second.set_flags(&["--join", &url(original)]).serve();
+    second.says(REFUSED);
+    assert!(put(second, &live.keys[1], "last") < 300);
+}
+
+/// Regression: it asked only at its startup, served old values, and advised to start the other old members.
+#[test]
+fn a_replaced_member_without_a_quorum_stops_serving_once_another_set_answers() {
+    let mut live = Cluster::plan(&Site::with(Security::TlsAndKeys), &[1, 3], &[]).start();
+    let key = live.key_of_set(2);
+    replace_by_copy(&mut live, &key);
+    live[0].kill();
+    live[1].serve();
+    live[1].wait_status("no quorum", |status| status["verdict"].to_string().contains("1 of 3"));
+    live[0].serve();
+    eventually(|| live[1].status()["verdict"]["findings"][0].to_string().contains(REPLACED));
+    assert_eq!(live[1].ask("GET", &key_target(&key), &[ONE], b"").unwrap().status, 503);
+}
