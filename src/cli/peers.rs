@@ -157,7 +157,7 @@ pub(super) fn opening(
         let is_primary = status.is_primary();
         if is_later && !status.members.is_empty() && !extras.has_recent_report {
             loading.search.judge_after_load(LaterNode { at: left.clone(), runs: status.runs, is_primary });
-            return Err("no other set of a cluster has confirmed it".to_owned());
+            return Err("it may have reached its term by elections alone".to_owned());
         }
         (is_later && is_primary)
             .then_some(())

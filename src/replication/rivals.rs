@@ -127,8 +127,8 @@ pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! 
         let takes_writes = status.is_primary() || !status.members.is_empty() && status.primary.is_some();
         let is_other = has_same_data(node, &status) && extras.run_id != node.run_id();
         if takes_writes && is_other && !extras.awaits_cluster {
-            let why = "the other sets of the cluster stop the outdated one once they reach it";
-            node.topology().note_rival(&format!("{at} belongs to the former set of this node; {why}"));
+            node.topology()
+                .note_rival(&format!("{at} belongs to the former set of this node, stop the outdated one"));
         }
     };
     loop {

@@ -46,6 +46,8 @@ pub(crate) struct Extras {
     pub head: Option<String>,
     /// The sources of a read replica.
     pub sources: Vec<String>,
+    /// The head of this read replica may be a member of a replica set: the replica has further sources, or does not know them.
+    pub may_follow_set: bool,
     /// The node that has announced its promotion to a read replica, and its term.
     pub successor: Option<(String, u64)>,
     /// This node was promoted, and its old primary has confirmed that.
@@ -65,11 +67,13 @@ pub(crate) struct Extras {
 impl Extras {
     pub fn of(node: &Node, caller_host: String, old_primary_knows: bool) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
-        let sources = upstream.as_ref().and_then(|_| node.topology().sources()).unwrap_or_default();
+        let sources = upstream.as_ref().and_then(|_| node.topology().sources());
         Extras {
             format_version: node.config().format_version(),
+            may_follow_set: upstream.is_some()
+                && sources.as_ref().is_none_or(|known| !known.nodes.is_empty()),
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
-            sources: sources.nodes.iter().map(Address::to_name).collect(),
+            sources: sources.unwrap_or_default().nodes.iter().map(Address::to_name).collect(),
             successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
             awaits_cluster: node.topology().awaits_cluster(),
             has_recent_report: node.topology().has_recent_report(),

@@ -196,10 +196,10 @@ pub(super) async fn ask_all(
         let (status, extras) = ask(&at, key, is_own).await.inspect_err(unknown).ok()??;
         // A replica may have been told to follow this node, although it cannot.
         Some(match extras.head_of(&at, &status).filter(|head| own.is_older_than(&status) && !is_own(head)) {
-            // The other members of a set are sources of its replicas. Otherwise this node follows before it begins a run of its own.
-            Some(at) if !extras.sources.is_empty() => {
+            Some(at) if extras.may_follow_set => {
                 (None, Some(Found::Later(LaterNode { at, runs: status.runs, is_primary: true })))
             }
+            // Before the load, so that this node begins no run, and can continue from its log.
             Some(head) => (None, Some(Found::Successor(head))),
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
         })

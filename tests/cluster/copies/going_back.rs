@@ -217,10 +217,10 @@ fn a_successor_waits_for_the_cluster_if_cut_off_old_members_have_passed_its_term
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
 }
 
-/// Regression: it followed them, and the set had no writer.
-#[test]
-fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_members() {
-    let (mut live, mut successor, key) = replace_set_by_read_replica(in_a_high_term(&[1, 3]));
+/// Replaces the second set, whose old members then pass the term of their successor while the first set is down. A former read replica
+/// of the successor follows them. Returns the stopped successor, that replica and the key.
+fn mislead_replica(live: Cluster) -> (Cluster, Node, Node, String) {
+    let (mut live, mut successor, key) = replace_set_by_read_replica(live);
     successor.set_flags(&[]).serve();
     let mut replica = live.site.start("replica", &["--replica-of", &successor.url()]);
     eventually(|| has(&replica, &key, "later"));
@@ -232,6 +232,13 @@ fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_m
     replica.lose_disk();
     replica.set_flags(&["--replica-of", &live[1].url()]).serve();
     eventually(|| term(&replica) > successor_term);
+    (live, successor, replica, key)
+}
+
+/// Regression: it followed them, and the set had no writer.
+#[test]
+fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_members() {
+    let (mut live, mut successor, _replica, key) = mislead_replica(in_a_high_term(&[1, 3]));
     starts_fenced(&mut successor, &key);
     live[0].serve();
     eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
@@ -239,6 +246,22 @@ fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_m
     // The replica still names the old members, which are detached by now.
     successor.restart();
     eventually(|| has(&live[0], &key, "last") && put(&live[0], &key, "again") < 300);
+}
+
+/// Before format version 4, a read replica forgets its sources at a restart.
+#[test]
+fn a_successor_does_not_follow_an_old_member_that_a_replica_without_sources_names() {
+    let (mut live, mut successor, mut replica, key) = mislead_replica(in_a_high_term(&[1, 3]));
+    live[1..3].iter_mut().for_each(Node::kill);
+    replica.kill();
+    let role = replica.data_dir.join("ROLE");
+    let mut stored: Value = serde_json::from_slice(&fs::read(&role).unwrap()).unwrap();
+    stored.as_object_mut().unwrap().remove("sources").unwrap();
+    fs::write(&role, stored.to_string()).unwrap();
+    replica.serve();
+    live[0].serve();
+    successor.serve();
+    eventually(|| has(&live[0], &key, "later") && put(&live[0], &key, "last") < 300);
 }
 
 /// Regression: it followed them, because their map had no other set.
@@ -267,6 +290,7 @@ fn an_original_follows_a_successor_that_only_the_end_of_its_chain_knows() {
     let end = site.start("end", &["--replica-of", &url(&middle)]);
     eventually(|| fs::read_to_string(original.data_dir.join("ROLE")).unwrap().contains(&url(&end)));
     let old_term = term(&original);
+    eventually(|| term(&end) == old_term);
     original.kill();
     site.run(&format!("promote --force {}", url(&successor))).is(0, &[]);
     eventually(|| {
