@@ -174,8 +174,7 @@ impl Cluster {
             // The first set was restored from a backup, or most of its nodes were lost.
             Reply::Behind => {
                 if let Some(common) = self.node.topology().common().await? {
-                    let learnt = self.ask_first(placement, &Request::Learn(common)).await;
-                    learnt.map_err(|error| self.refusal_of_map(error))?;
+                    self.ask_first(placement, &Request::Learn(common)).await?;
                 }
                 match self.node.topology().is_fenced() || self.node.topology().is_taking_over() {
                     true => {

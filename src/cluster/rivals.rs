@@ -129,16 +129,6 @@ impl Cluster {
         })
     }
 
-    /// The error of a first set that has refused this set's later map. Unless this set takes over, the rival is that of another one,
-    /// as when `--join` leads to replaced nodes. This set then keeps serving, as it does while the first set is silent.
-    pub(super) fn refusal_of_map(&self, error: Error) -> Error {
-        if error.code() != Code::Fork || self.node.topology().is_taking_over() {
-            return error;
-        }
-        self.node.topology().note_conflict(error.detail());
-        Error::new(Code::Behind, error.detail())
-    }
-
     /// Prepares a map that another set has sent, if it is newer.
     ///
     /// # Errors

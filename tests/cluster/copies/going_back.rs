@@ -283,7 +283,7 @@ fn a_successor_does_not_follow_old_members_from_before_its_cluster() {
 }
 
 #[test]
-fn an_original_follows_a_successor_that_only_the_end_of_its_chain_knows() {
+fn an_original_becomes_a_replica_if_only_the_end_of_its_chain_knows_of_a_promotion() {
     let Live { sets: [mut first, mut original], keys: [_, key], site } = Live::start();
     let mut successor = site.start("successor", &["--replica-of", &url(&original)]);
     let mut middle = site.start("middle", &["--replica-of", &url(&successor)]);
@@ -297,7 +297,10 @@ fn an_original_follows_a_successor_that_only_the_end_of_its_chain_knows() {
         term(&end) > old_term && end.json("/v1/log/status")["head"] == format!(":{}", successor.http.port())
     });
     [&mut first, &mut successor, &mut middle].into_iter().for_each(Node::kill);
-    starts_behind(&mut original, &successor, &key);
+    // It follows the successor, or the middle node once the last one has noticed that this is gone.
+    original.serve();
+    assert_eq!(original.info("role"), "slave");
+    assert!(put(&original, &key, "lost") >= 400);
 }
 
 /// Regression: it acknowledged writes that the cluster never got.

@@ -128,11 +128,11 @@ fn a_single_successor_of_the_first_set_drops_the_lost_members_from_the_map() {
     eventually(|| has(&live[3], &key, "later"));
 }
 
-/// Regression: the refusal of its map fenced it.
+/// The successor may have given it slots that the original serves too.
 #[test]
-fn a_set_keeps_serving_if_its_old_join_leads_to_a_replaced_first_set() {
+fn a_set_whose_old_join_leads_to_a_replaced_first_set_serves_no_key_until_the_successor_returns() {
     let mut live = Live::with(Security::Keys);
-    replace_and_kill(&mut live, 0);
+    let mut successor = replace_and_kill(&mut live, 0);
     let [original, second] = &mut live.sets;
     second.kill();
     original.serve();
@@ -140,7 +140,10 @@ fn a_set_keeps_serving_if_its_old_join_leads_to_a_replaced_first_set() {
     second.renumber();
     second.set_flags(&["--join", &url(original)]).serve();
     second.says(REFUSED);
-    assert!(put(second, &live.keys[1], "last") < 300);
+    assert_eq!(put(second, &live.keys[1], "lost"), 503);
+    original.kill();
+    successor.serve();
+    eventually(|| put(second, &live.keys[1], "last") < 300);
 }
 
 /// Regression: it asked only at its startup, served old values, and advised to start the other old members.
