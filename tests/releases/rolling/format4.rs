@@ -1,5 +1,7 @@
 //! The part of `together` that needs format version 4: protected keys under eviction, large values, and revoked credentials.
 
+use std::io;
+
 use super::deployment::PATIENCE;
 use crate::support::{
     Endpoint, ReplyExt,
@@ -101,8 +103,10 @@ impl Guest {
     }
 
     fn logins(&self, node: Endpoint) -> [String; 2] {
-        [format!("AUTH {0} {0}", self.name), format!("AUTH {}", self.key)]
-            .map(|line| node.connect_with(None).unwrap().say(&line).to_string())
+        [format!("AUTH {0} {0}", self.name), format!("AUTH {}", self.key)].map(|line| {
+            let words = Vec::from_iter(line.split(' '));
+            wait_for("the reply to a login", || node.connect_with(None)?.command(&words)).to_string()
+        })
     }
 }
 
@@ -119,14 +123,18 @@ pub fn write_large(nodes: &[Endpoint], round: usize) {
 pub fn expect_large(nodes: &[Endpoint], round: usize) {
     let (key, value) = large(round);
     let value = Value::Bulk(value);
-    let has_it = |node: &&Endpoint| {
-        let mut client = node.connect();
-        client.say("READONLY");
-        client.run(&[b"GET", &key[..]]) == value
+    let read = |node: &Endpoint| {
+        let mut client = node.try_connect()?;
+        client.command(&["READONLY"])?;
+        client.command(&[b"GET", &key[..]])
     };
-    wait_for("three copies of the large value", || match nodes.iter().filter(has_it).count() {
-        3 => Ok(()),
-        copies => Err(copies),
+    // A connection closes if the primary returns to its zone meanwhile.
+    wait_for("three copies of the large value", || {
+        let replies: io::Result<Vec<_>> = nodes.iter().map(read).collect();
+        match replies?.iter().filter(|reply| **reply == value).count() {
+            3 => Ok(()),
+            copies => Err(io::Error::other(format!("there are {copies}"))),
+        }
     });
 }
 
