@@ -114,8 +114,8 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> ! {
     }
 }
 
-/// Makes `/health` of a promoted node warn while the set that it has replaced in a cluster takes writes, as that does while it reaches
-/// no other set. The node only asks: after a notice, an original that the cluster has gone back to would follow it.
+/// Makes `/health` of a promoted node in a cluster warn while its former set takes writes. That set does so until it reaches another one.
+/// The node sends no notice, because an original that the cluster has gone back to would obey it.
 pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! {
     let replaced = node.topology().replaced_nodes().unwrap_or_default();
     if replaced.is_empty() || node.placement().is_none() {

@@ -132,12 +132,12 @@ impl LaterNode {
     }
 }
 
-/// What a starting primary learns from its read replicas.
+/// A node that the read replicas of a starting primary name as its possible successor.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    /// The node to follow.
+    /// The primary follows this node at once.
     Successor(Address),
-    /// The node that one of them follows.
+    /// The primary judges this node after it has loaded its data.
     Later(LaterNode),
 }
 
@@ -199,7 +199,7 @@ pub(super) async fn ask_all(
             Some(at) if extras.may_follow_set => {
                 (None, Some(Found::Later(LaterNode { at, runs: status.runs, is_primary: true })))
             }
-            // Before the load, so that this node begins no run, and can continue from its log.
+            // This node follows before it loads its data, so that it begins no run and needs no full copy.
             Some(head) => (None, Some(Found::Successor(head))),
             None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
         })
