@@ -78,7 +78,9 @@ pub fn start(
     node.live().forward_rules_by(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
-    runtime.spawn(cluster.clone().doubt_if_replaced(join.clone()).boxed());
+    if cluster.members.is_some() {
+        runtime.spawn(cluster.clone().doubt_if_replaced(join.clone()).boxed());
+    }
     runtime.spawn(watch_spares(cluster.clone()).boxed());
     let run = move || node.run_thread(|| runtime.block_on(drive(driven, join).boxed_local()));
     std::thread::Builder::new().name("cluster".to_owned()).spawn(run)?;

@@ -49,7 +49,7 @@ impl Cluster {
     /// as when the other members have detached. Only its primary can tell whether the member is merely behind.
     pub(super) async fn doubt_if_replaced(self: Arc<Self>, join: Option<Address>) {
         let mut is_due = true;
-        while self.members.is_some() {
+        loop {
             if is_due && let Ok(Some(_)) = self.transport.successor(&self.node, join.as_ref()).await {
                 self.node.topology().doubt_map();
                 self.news.notify_one();

@@ -42,9 +42,7 @@ pub const WAITS_FOR_PRIMARY: &str = "waits for its primary";
 /// Informs the old primary that this node is its successor. Retries until that one steps down: it may come back much later, and
 /// accept writes. The other sources of this node are informed too, because they can take writes without it.
 pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
-    let others =
-        node.topology().sources().unwrap_or_default().nodes.into_iter().filter(|source| source != left);
-    let others = join_all(others.map(|source| tell(node, source, key.clone())));
+    let others = join_all(node.topology().sources_beside(left).map(|source| tell(node, source, key.clone())));
     // Until all of them know, a restart must inform them again.
     let (has_confirmed, _) = tokio::join!(tell(node, left.clone(), key.clone()), others);
     if has_confirmed && let Err(error) = node.topology().old_primary_knows() {

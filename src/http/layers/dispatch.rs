@@ -263,6 +263,7 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
             return watch::set_of(&query).map(Target::Watched);
         }
         Subject::Listing => {
+            // The node checks only its own pages, and a stale map must not choose another set.
             app.node.topology().refuse_fenced()?;
             let query = Query::parse(query, &listing::PARAMETERS)?;
             check_key(request.extensions(), query.database()?, &listing::prefix_of(&query)?)?;

@@ -83,10 +83,12 @@ impl Topology {
     /// `Io`.
     pub(crate) fn replaced_nodes(&self) -> Result<Vec<Address>> {
         let Some(left) = self.decision()?.left else { return Ok(Vec::new()) };
-        let mut nodes = self.sources().unwrap_or_default().nodes;
-        nodes.retain(|source| *source != left);
-        nodes.push(left);
-        Ok(nodes)
+        Ok(self.sources_beside(&left).chain([left.clone()]).collect())
+    }
+
+    /// The former sources of this promoted node, except for its old primary `left`.
+    pub(crate) fn sources_beside(&self, left: &Address) -> impl Iterator<Item = Address> {
+        self.sources().unwrap_or_default().nodes.into_iter().filter(move |source| source != left)
     }
 
     /// The nodes that are asked after a restart, as in [`Decision::replicas`]. Reads a file.
