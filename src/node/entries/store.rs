@@ -351,3 +351,32 @@ pub(crate) fn for_engine(expiry: Expiry, moment: Moment) -> Expiry {
         other => other,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{search::Search, *};
+    use crate::node::Code;
+
+    /// HTTP and gRPC call these after routing, so no routing can have refused them.
+    #[tokio::test]
+    async fn a_fence_refuses_reads_searches_and_writes_that_have_waited_for_room() {
+        let node = Arc::new(Node::simulated());
+        node.topology.await_cluster();
+        assert!(node.get(b"key").await.unwrap().is_none());
+        node.topology.distrust_map();
+        let search =
+            Search { database: 0, prefix: vec![], pattern: None, data_type: None, largest: false, limit: 1 };
+        let write =
+            || -> emberkeep_storage::Result<Commit<()>> { panic!("the write has reached the engine") };
+        let errors = [
+            node.get(b"key").await.err(),
+            node.peek(b"key").await.err(),
+            node.search(search, Cursor::default()).await.err(),
+            node.submit(0, write).await.err(),
+            node.submit_when_there_is_room(0, write).await.err(),
+        ];
+        assert_eq!(errors.map(|error| error.map(|error| error.code())), [Some(Code::Moving); 5]);
+    }
+}
