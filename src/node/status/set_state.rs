@@ -115,6 +115,13 @@ impl HealthMonitor {
             if self.topology.may_be_replaced() {
                 state.findings.rotate_right(1);
             }
+        } else if let Some(why) = self.topology.conflict() {
+            // As a finding of this set, it reaches the original too.
+            let copy = Finding::new(
+                Warn,
+                "Writes may be lost: a refused copy of a replica set runs, and may take over if that set fails.",
+            );
+            state.findings.push(copy.because(why).next("Stop one of the two."));
         }
         if self.import_mode.has_stopped_writes() {
             let stopped = Finding::new(Warn, "Writes are stopped for the way back to Redis.");

@@ -94,7 +94,7 @@ impl HealthMonitor {
             "log" | "threads" | "scrub" | "zones" | "import" => true,
             "disk" | "writes" | "members" | "primary" => is_set_explained,
             "memory" => memory.is_full(),
-            "cluster" => is_cluster_explained || !reads,
+            "cluster" => is_cluster_explained || !reads || self.topology.conflict().is_some(),
             _ => false,
         };
         let failed =
@@ -139,15 +139,14 @@ impl HealthMonitor {
         Finding::new(Severity::Ok, "The cache has reached a limit, and has evicted keys.").next(next)
     }
 
-    /// The finding of a first set of one node that another set cannot find, as after a promotion. Only the first set announces
-    /// addresses, so this does not heal.
+    /// The finding of a first set that another set cannot find, as after a promotion. Only the first set announces addresses, so
+    /// this does not heal.
     fn of_lost_address(&self, number: u16, state: &SetState) -> Option<Finding> {
-        let is_lone_first = self.topology.placement()?.own == FIRST
-            && self.log.role() == Role::Primary
-            && !self.log.is_member();
-        (is_lone_first && state.misses_first).then(|| {
-            Finding::new(Warn, format!("Replica set {number} does not reach this node, so its clients miss some keys.")).next(
-                "Check the network. If this node was promoted or moved, restart the nodes of that set with --join and the address of this node.",
+        let is_first = self.topology.placement()?.own == FIRST
+            && (self.log.is_member() || self.log.role() == Role::Primary);
+        (is_first && state.misses_first).then(|| {
+            Finding::new(Warn, format!("Replica set {number} does not reach the first set, so its clients miss some keys.")).next(
+                "Check the network. If the first set was replaced or moved, restart the nodes of that set with --join and the address of the current one.",
             )
         })
     }

@@ -327,7 +327,8 @@ impl Topology {
         shortages.get(&set).is_some_and(|(at, _)| self.storage.uptime_since(*at) < SHORTAGE_FOR)
     }
 
-    fn conflict(&self) -> Option<String> {
+    /// The recent refusal of a copy, from [`note_conflict`](Self::note_conflict).
+    pub(in crate::node) fn conflict(&self) -> Option<String> {
         let conflict = self.cluster.conflict.read().clone();
         conflict.filter(|(at, _)| self.storage.uptime_since(*at) < CONFLICT_FOR).map(|(_, why)| why)
     }

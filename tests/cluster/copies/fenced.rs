@@ -184,6 +184,7 @@ fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
         assert_eq!(map(first)["epoch"], epoch);
         [&*first, &replica].iter().all(|at| at.health().contains(REFUSED) && at.output().contains(REFUSED))
     });
+    eventually(|| second.health().contains(REFUSED));
     assert!(put(first, &live.keys[1], "later") < 300);
     assert!(has(second, &live.keys[1], "later"));
 
@@ -195,8 +196,14 @@ fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
         assert!(post(&replica, "/v1/batch", &batch.to_string()).text().contains("serves no key"));
     }
     assert!(replica.say(&format!("SET {} lost", live.keys[1])).starts_with("-TRYAGAIN"));
+    let refused = block_on(async {
+        let request = GetRequest { key: live.keys[1].clone().into(), ..GetRequest::default() };
+        grpc::client(replica.http).await.get(request).await.unwrap_err()
+    });
+    assert!(refused.message().contains("serves no key"), "{refused}");
     second.kill();
     eventually(|| has(&replica, &live.keys[1], "live"));
+    eventually(|| !first.health().contains(REFUSED));
 }
 
 /// Regression: no other set checks the first one, so it acknowledged writes beside its original.

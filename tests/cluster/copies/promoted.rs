@@ -1,12 +1,12 @@
 //! A read replica is promoted in a cluster. No other set can announce the address of the first one.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use super::{
-    Live, REFUSED, cut_off_replica, has, lists, map, promote, put, replace_and_kill, store_own_key, url,
-    wait_for_end_of_promotion,
+    Live, REFUSED, REPLACED, cut_off_replica, has, lists, map, promote, put, replace_and_kill, store_own_key,
+    url, wait_for_end_of_promotion,
 };
-use crate::support::{Node, ReplyExt, Security, wait::eventually};
+use crate::support::{Cluster, Node, ReplyExt, Security, Site, wait::eventually};
 
 #[test]
 fn the_other_sets_find_the_successor_of_the_first_one_after_a_handover() {
@@ -29,6 +29,30 @@ fn the_successor_of_a_lost_first_set_warns_until_the_other_sets_join_it() {
     eventually(|| replica.health().contains("with --join"));
     second.set_flags(&["--join", &url(&replica)]).restart();
     eventually(|| has(&second, &keys[0], "live") && replica.run("status").code == Some(0));
+}
+
+/// Regression: its members said nothing, and detached at their next election.
+#[test]
+fn a_returned_first_set_warns_or_detaches_if_another_set_has_joined_its_successor() {
+    let mut live = Cluster::plan(&Site::with(Security::TlsAndKeys), &[3, 1, 1], &[]).start();
+    let key = live.key_of_set(1);
+    assert!(put(&live[0], &key, "live") < 300);
+    let mut successor = live.site.start("successor", &["--replica-of", &live[0].url()]);
+    eventually(|| has(&successor, &key, "live"));
+    [0, 1, 2, 4].into_iter().for_each(|node| live[node].kill());
+    live.site.run(&format!("promote --force {}", successor.url())).is(0, &[]);
+    live[3].set_flags(&["--join", &successor.url()]).restart();
+    eventually(|| has(&live[3], &key, "live"));
+    live[3].kill();
+    successor.kill();
+
+    [0, 1, 2, 4].into_iter().for_each(|node| live[node].serve());
+    eventually(|| put(&live[4], &key, "later") < 300);
+    // After five seconds of reports it is in service, and stops looking for a successor. No reply of a member shows that.
+    std::thread::sleep(Duration::from_secs(7));
+    live[3].serve();
+    let knows = |health: &str| health.contains("does not reach the first set") || health.contains(REPLACED);
+    eventually(|| live[..3].iter().all(|member| knows(&member.health())));
 }
 
 #[test]
