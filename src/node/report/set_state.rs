@@ -11,7 +11,7 @@ use super::{
     operations::Operation,
     sizing::Sizing,
 };
-use crate::placement::zone_policy::ZoneState;
+use crate::placement::{Advertised, zone_policy::ZoneState};
 
 /// The minimum durability of an acknowledged write, the weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -93,6 +93,9 @@ pub(crate) struct SetState {
     /// The first set does not answer the reporting node at the addresses in its map.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub misses_first: bool,
+    /// Those addresses. Earlier releases report none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub first_nodes: Vec<Address>,
     /// The address of the primary, if it has answered.
     #[serde(skip)]
     pub primary: Option<Address>,
@@ -145,6 +148,14 @@ pub(crate) fn nearly_fills(bytes: u64, max: u64) -> bool {
 impl SetState {
     pub fn worst_finding(&self) -> Option<&Finding> {
         self.findings.iter().min_by_key(|finding| finding.rank(self.writes))
+    }
+
+    /// Whether the reporting set does not reach the first set that has these `nodes`.
+    pub fn misses(&self, nodes: &[Advertised]) -> bool {
+        let knows_others = !nodes.is_empty()
+            && !self.first_nodes.is_empty()
+            && nodes.iter().all(|node| !self.first_nodes.contains(&node.http));
+        self.misses_first || knows_others
     }
 
     pub fn refuse_writes(&mut self, why: Finding) {

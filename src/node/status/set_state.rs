@@ -35,7 +35,10 @@ impl HealthMonitor {
         let stats = self.storage.stats();
         let mut state =
             if self.log.is_member() { self.state_of_member() } else { self.state_without_set(&stats) };
-        state.number = self.topology.joined_placement().map(|placement| placement.own);
+        let placement = self.topology.joined_placement();
+        state.number = placement.as_ref().map(|placement| placement.own);
+        let first_nodes = placement.iter().flat_map(|placement| placement.map.nodes(FIRST));
+        state.first_nodes = first_nodes.map(|node| node.http.clone()).collect();
         state.is_primary = self.log.role() == Role::Primary;
         state.format_version = self.config.format_version();
         state.misses_first =
@@ -116,12 +119,12 @@ impl HealthMonitor {
                 state.findings.rotate_right(1);
             }
         } else if let Some(why) = self.topology.conflict() {
-            // As a finding of this set, it reaches the original too.
-            let copy = Finding::new(
-                Warn,
-                "Writes may be lost: a refused copy of a replica set runs, and may take over if that set fails.",
-            );
-            state.findings.push(copy.because(why).next("Stop one of the two."));
+            // The other sets relay this finding, so the set that may be replaced shows it too.
+            let copies =
+                Finding::new(Warn, "Writes may be lost: two copies of a replica set compete for its place.");
+            state
+                .findings
+                .push(copies.because(why).next("Stop the outdated one before the other one fails."));
         }
         if self.import_mode.has_stopped_writes() {
             let stopped = Finding::new(Warn, "Writes are stopped for the way back to Redis.");

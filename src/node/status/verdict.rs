@@ -90,15 +90,18 @@ impl HealthMonitor {
         findings.extend(self.all_operations().iter().filter_map(Operation::finding));
         let is_cluster_explained =
             others.iter().any(|(_, state)| state.as_ref().is_some_and(|state| !state.writes));
-        let is_explained = |name: &str| match name {
+        let conflict = self.topology.conflict();
+        let is_explained = |name: &str, text: &str| match name {
             "log" | "threads" | "scrub" | "zones" | "import" => true,
             "disk" | "writes" | "members" | "primary" => is_set_explained,
             "memory" => memory.is_full(),
-            "cluster" => is_cluster_explained || !reads || self.topology.conflict().is_some(),
+            "cluster" => is_cluster_explained || !reads || conflict.as_deref() == Some(text),
             _ => false,
         };
-        let failed =
-            health.checks.iter().filter(|(name, status, _)| *status != Status::Ok && !is_explained(name));
+        let failed = health
+            .checks
+            .iter()
+            .filter(|(name, status, text)| *status != Status::Ok && !is_explained(name, text));
         findings.extend(failed.map(|(name, status, text)| of_check(name, *status, text)));
         if writes || findings.is_empty() {
             let has_copies = self.log.is_member()
@@ -139,13 +142,13 @@ impl HealthMonitor {
         Finding::new(Severity::Ok, "The cache has reached a limit, and has evicted keys.").next(next)
     }
 
-    /// The finding of a first set that another set cannot find, as after a promotion. Only the first set announces addresses, so
-    /// this does not heal.
+    /// The finding of a first set that another set cannot find, or knows by other nodes, as after a promotion. Only the first set
+    /// announces addresses, so this does not heal.
     fn of_lost_address(&self, number: u16, state: &SetState) -> Option<Finding> {
-        let is_first = self.topology.placement()?.own == FIRST
-            && (self.log.is_member() || self.log.role() == Role::Primary);
-        (is_first && state.misses_first).then(|| {
-            Finding::new(Warn, format!("Replica set {number} does not reach the first set, so its clients miss some keys.")).next(
+        let placement = self.topology.placement()?;
+        let is_first = placement.own == FIRST && (self.log.is_member() || self.log.role() == Role::Primary);
+        (is_first && state.misses(placement.map.nodes(FIRST))).then(|| {
+            Finding::new(Warn, format!("Replica set {number} does not reach this set, so its clients miss some keys.")).next(
                 "Check the network. If the first set was replaced or moved, restart the nodes of that set with --join and the address of the current one.",
             )
         })
@@ -271,6 +274,7 @@ fn of_check(name: &str, status: Status, text: &str) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::placement::{Advertised, Map, Placement};
 
     fn relay(writes: bool, findings: Vec<Finding>) -> Finding {
         let state = SetState { reads: true, writes, is_primary: true, findings, ..SetState::default() };
@@ -282,6 +286,22 @@ mod tests {
         let found = relay(true, vec![Finding::new(Warn, "Safe, but this node is slow.").because("why")]);
         assert_eq!(found.to_string(), "Safe, but the primary is slow (replica set 2). (why)");
         assert_eq!(found.relayed("the primary", "replica set 2"), found);
+    }
+
+    #[test]
+    fn the_first_set_warns_of_a_set_whose_map_lists_only_other_nodes_for_it() {
+        let monitor = HealthMonitor::simulated();
+        let own = Advertised { http: "own:1".parse().unwrap(), resp: None };
+        let placement =
+            Placement { own: FIRST, map: Map::of_one("data".into(), vec![own]), frozen: [].into() };
+        drop(monitor.topology.change_placement(|stored| Ok(stored.replace(placement))).unwrap());
+        let warns = |first_nodes: Vec<_>| {
+            monitor.of_lost_address(2, &SetState { first_nodes, ..SetState::default() }).is_some()
+        };
+        let listed = |names: &[&str]| names.iter().map(|name| name.parse().unwrap()).collect();
+        assert!(warns(listed(&["other:1"])));
+        assert!(!warns(listed(&["other:1", "own:1"])) && !warns(listed(&[])));
+        assert_eq!(monitor.set_state().first_nodes, listed(&["own:1"]));
     }
 
     #[test]

@@ -142,6 +142,7 @@ fn a_set_whose_old_join_leads_to_a_replaced_first_set_serves_no_key_until_the_su
     second.says(REFUSED);
     assert_eq!(put(second, &live.keys[1], "lost"), 503);
     original.kill();
+    assert_eq!(put(second, &live.keys[1], "lost"), 503);
     successor.serve();
     eventually(|| put(second, &live.keys[1], "last") < 300);
 }

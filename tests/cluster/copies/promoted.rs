@@ -51,7 +51,7 @@ fn a_returned_first_set_warns_or_detaches_if_another_set_has_joined_its_successo
     // After five seconds of reports it is in service, and stops looking for a successor. No reply of a member shows that.
     std::thread::sleep(Duration::from_secs(7));
     live[3].serve();
-    let knows = |health: &str| health.contains("does not reach the first set") || health.contains(REPLACED);
+    let knows = |health: &str| health.contains("does not reach this set") || health.contains(REPLACED);
     eventually(|| live[..3].iter().all(|member| knows(&member.health())));
 }
 
