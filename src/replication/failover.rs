@@ -58,7 +58,9 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let own_run = node.topology().last_run();
     loop {
         let term = node.stats().appended.term();
-        let answer = match peer.status_as_successor(node.names(), data_set.id, term).await {
+        let status = peer.status_as_successor(node.names(), data_set.id, term).await;
+        let is_idle_member = status.as_ref().is_ok_and(|its| !its.members.is_empty() && !its.has_writer());
+        let answer = match status {
             // That node follows this one, or is this one: it may have moved to the address of its old primary.
             Ok(status) if status.last_run() == own_run.as_deref() => Ok(()),
             Err(rejection @ Refused(_)) => {
@@ -76,6 +78,8 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
             // The cluster keeps the original. After a restart, the original would obey a further notice and follow this node.
             Err(Refused(Refusal::Fork(_))) if node.topology().is_refused() => return true,
             Err(Lost(_)) if is_refused_by_first_set(node) => return true,
+            // An alarm could make the operator stop this node, the only one that takes writes.
+            Err(Refused(Refusal::Fork(why))) if is_idle_member => why,
             Err(Refused(Refusal::Fork(why))) => {
                 node.topology().note_rival(&why);
                 why

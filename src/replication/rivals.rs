@@ -123,10 +123,8 @@ pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! 
     }
     let check = async |at: &Address| {
         let Ok(Ok((status, extras))) = timeout(ANSWERS_WITHIN, status_of(at, key)).await else { return };
-        // A member names a primary only while its set has one.
-        let takes_writes = status.is_primary() || !status.members.is_empty() && status.primary.is_some();
         let is_other = has_same_data(node, &status) && extras.run_id != node.run_id();
-        if takes_writes && is_other && !extras.awaits_cluster {
+        if status.has_writer() && is_other && !extras.awaits_cluster {
             node.topology()
                 .note_rival(&format!("{at} belongs to the former set of this node, stop the outdated one"));
         }

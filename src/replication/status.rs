@@ -119,6 +119,11 @@ impl Status {
         self.role == role_name(Role::Primary)
     }
 
+    /// Whether the node or its replica set takes writes. A member names a primary only while its set has one.
+    pub(crate) fn has_writer(&self) -> bool {
+        self.is_primary() || !self.members.is_empty() && self.primary.is_some()
+    }
+
     /// Whether the node is a primary that replaces no other: the original, a restored backup or another copy.
     pub(crate) fn is_independent(&self) -> bool {
         self.is_primary() && !self.was_promoted

@@ -435,9 +435,12 @@ impl Topology {
             ));
         }
         if self.log.is_member() {
-            self.note_rival(&format!(
-                "the read replica {successor} was promoted, stop it or this replica set"
-            ));
+            // A fenced member takes no writes, and gives its own reason.
+            if !self.is_refused() {
+                self.note_rival(&format!(
+                    "the read replica {successor} was promoted, stop it or this replica set"
+                ));
+            }
             let what = "the replica set of this data still runs, and follows no promoted replica: stop the set or the replica";
             return Err(Error::new(Code::Fork, what));
         }

@@ -340,6 +340,25 @@ fn a_restarted_successor_reports_cut_off_old_members_that_take_writes() {
     assert!(has(&live[0], &key, "later"));
 }
 
+/// Regression: both said that writes would be lost, and advised to stop either of them.
+#[test]
+fn a_fenced_old_member_and_its_successor_report_no_second_writer() {
+    let mut live = Cluster::plan(&Site::with(Security::TlsAndKeys), &[1, 3], &[]).start();
+    let key = live.key_of_set(2);
+    let successor = live.site.start("successor", &["--replica-of", &live[1].url()]);
+    eventually(|| put(&live[0], &key, "live") < 300 && has(&successor, &key, "live"));
+    live[1..].iter_mut().for_each(Node::kill);
+    successor.insist("POST", "/v1/promote", b"");
+    eventually(|| put(&live[0], &key, "later") < 300);
+
+    live[1].serve();
+    successor.says("the old primary does not step down");
+    assert!(!successor.health().contains("two servers take writes"), "{}", successor.health());
+    eventually(|| {
+        live[1].health().contains(REPLACED) && !live[1].health().contains("two servers take writes")
+    });
+}
+
 /// No other set is left that could confirm it.
 #[test]
 fn a_promoted_node_obeys_replica_of_the_last_set_of_a_cluster_in_a_later_term() {
