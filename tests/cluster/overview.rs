@@ -126,6 +126,18 @@ fn each_node_of_a_chain_of_read_replicas_lists_all_of_them() {
     until_status(&second, 1, "Old data");
 }
 
+/// Regression: it measured its disk only after the next write.
+#[test]
+fn a_restarted_read_replica_of_an_idle_primary_shows_the_room_on_its_disk() {
+    let primary = Node::start(&[]);
+    primary.put("key", b"v");
+    let mut replica = primary.start_replica(&[]);
+    replica.insist("GET", "/v1/keys/key", b"");
+    replica.restart();
+    until_column(&primary, "state", &["ready", "following"]);
+    until_complete(&replica, 1);
+}
+
 /// Otherwise a caller with any key could make the node prove the peer key to a host of its choice.
 #[test]
 fn the_host_of_a_request_does_not_choose_where_a_read_replica_is_asked() {

@@ -161,6 +161,7 @@ fn sync(core: &Core, stopping: &Stopping) {
 fn scrub(core: &Core, stopping: &Stopping) {
     let mut pause = SCRUB_EVERY;
     while stopping.sleep(pause) {
+        core.measure_read_replica();
         pause = match core.scrub_step() {
             Ok(left) => left.min(SCRUB_EVERY),
             Err(e) if matches!(e.kind(), ErrorKind::Halted | ErrorKind::Closed) => return,

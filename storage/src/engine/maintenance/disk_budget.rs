@@ -10,7 +10,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::disk_gauges::UNLIMITED;
 use crate::{
-    engine::core::{Core, Engine},
+    engine::core::{Core, Engine, Role},
     error::{Error, ErrorKind, Result},
     format::file_name::{SET_DIR, WAL_DIR},
     sync::thread,
@@ -144,6 +144,21 @@ impl Core {
             tier.file.reserved_bytes.store(data.saturating_sub(written), Relaxed);
             tier.file.is_disk_low.store(free < self.low_mark(), Relaxed);
         }
+        self.estimate_capacity(free, spendable);
+    }
+
+    /// Estimates the capacity of a read replica, whose budget is kept only from its first frame on.
+    pub(crate) fn measure_read_replica(&self) {
+        if self.role() == Role::Replica
+            && !self.wal.is_member()
+            && let Ok(_measuring) = self.checkpointer.pruning.try_read()
+        {
+            let free = self.free_for_snapshot();
+            self.estimate_capacity(free, free.saturating_sub(self.next_snapshot_bytes()));
+        }
+    }
+
+    fn estimate_capacity(&self, free: u64, spendable: u64) {
         if self.vfs.is_persistent() && free != UNLIMITED {
             let capacity = match spendable < AMPLE_BYTES {
                 // Files are measured before the free space, so one that is pruned in between does not look like a full disk.
