@@ -67,8 +67,10 @@ impl Core {
         {
             return Ok(());
         }
-        let core = self.clone();
-        threads.spawn(Kind::Other, "scrubber", self.wal.clone(), move |stopping| scrub(&core, stopping))
+        let (core, has_preparer) = (self.clone(), threads.has_begun());
+        threads.spawn(Kind::Other, "scrubber", self.wal.clone(), move |stopping| {
+            scrub(&core, stopping, has_preparer)
+        })
     }
 
     fn start_all(self: &Arc<Self>, threads: &Threads) -> Result<()> {
@@ -158,10 +160,12 @@ fn sync(core: &Core, stopping: &Stopping) {
     }
 }
 
-fn scrub(core: &Core, stopping: &Stopping) {
+fn scrub(core: &Core, stopping: &Stopping, has_preparer: impl Fn() -> bool) {
     let mut pause = SCRUB_EVERY;
     while stopping.sleep(pause) {
-        core.measure_read_replica();
+        if !has_preparer() {
+            core.measure_read_replica();
+        }
         pause = match core.scrub_step() {
             Ok(left) => left.min(SCRUB_EVERY),
             Err(e) if matches!(e.kind(), ErrorKind::Halted | ErrorKind::Closed) => return,

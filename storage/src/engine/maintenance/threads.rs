@@ -22,7 +22,7 @@ pub(crate) fn cores() -> usize {
 /// The running threads.
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
-    has_started: AtomicBool,
+    has_started: Arc<AtomicBool>,
     stopping: Arc<Stopping>,
     committer: Handles,
     others: Handles,
@@ -72,6 +72,12 @@ impl Threads {
     /// second attempt.
     pub(crate) fn begin(&self) -> bool {
         !self.has_started.load(Ordering::Relaxed) && !self.has_started.swap(true, Ordering::SeqCst)
+    }
+
+    /// Returns a function that tells another thread whether [`begin`](Self::begin) was called.
+    pub(crate) fn has_begun(&self) -> impl Fn() -> bool + use<> {
+        let has_started = self.has_started.clone();
+        move || has_started.load(Ordering::Relaxed)
     }
 
     /// Runs `run` in a thread. A panic in it stops the log, because others may wait for this thread.
