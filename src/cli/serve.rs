@@ -255,6 +255,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime.spawn(node.access().clone().follow_users().boxed());
     runtime.spawn(node.access().clone().confirm_logins().boxed());
     runtime.spawn(node.access().hold_until_first_contact().boxed());
+    runtime.spawn(node.access().protect_before_serving().boxed());
     drop(stop(recovering));
     // This node may have found its successor by itself meanwhile.
     if let Some(successor) = loading.search.noticed().filter(|_| is_attached)

@@ -70,9 +70,8 @@ impl Service {
         {
             Box::pin(node.wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
         }
-        if matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && node.access().awaits_first_contact()
-        {
-            Box::pin(node.access().await_first_contact()).await;
+        if matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && node.access().holds_requests() {
+            Box::pin(node.access().hold_request()).await;
             node.log().refuse_if_removed()?;
         }
         Admission::check(admission)?;

@@ -1,7 +1,85 @@
 //! Flags and ACL files that differ between nodes, or from the stored users.
 
-use super::{expect_logins, insist, site, try_login, wait_login, wait_refusal, write_users};
-use crate::support::{Cluster, Security, budget, security::ADMIN_KEY, wait::wait_for};
+use std::fs;
+
+use super::{ask, expect_logins, insist, site, try_login, wait_login, wait_refusal, write_users};
+use crate::support::{
+    Cluster, Node, Security, budget,
+    security::ADMIN_KEY,
+    wait::{rounds, wait_for},
+    wire::ValueExt,
+};
+
+/// Starts the nodes with these flags, and kills them all as soon as one has acknowledged a write. Restarts them without flags.
+fn lose_flags_after_first_write(set: &mut Cluster, flags: &[&str], login: &str) {
+    set.iter_mut().for_each(|node| node.set_flags(flags).spawn());
+    set.iter_mut().for_each(Node::wait_serving);
+    let mut clients = Vec::from_iter(set.iter().map(|node| wait_login(node, login)));
+    let write = format!("SET written {login}");
+    // Without a pause: the write must arrive just after the election.
+    rounds("the first write").find(|round| ask(&mut clients[round % 3], &write).is_ok());
+    set.iter_mut().for_each(Node::kill);
+    set.iter_mut().for_each(|node| node.set_flags(&[]).spawn());
+    set.iter_mut().for_each(Node::wait_serving);
+}
+
+#[test]
+fn a_set_has_stored_the_password_of_its_flags_when_it_acknowledges_the_first_write() {
+    let mut set = Cluster::plan(&site(Security::Plain), &[3], &[]);
+    for (password, revoked) in [("one", &[""][..]), ("two", &["", "one"])] {
+        lose_flags_after_first_write(&mut set, &[&format!("--requirepass={password}")], password);
+        set.iter().for_each(|node| revoked.iter().for_each(|login| wait_refusal(node, login)));
+        let primary = insist(&set, password, "SET probe 1");
+        assert_eq!(wait_login(&set[primary], password).say("GET written").text(), password);
+        set.iter_mut().for_each(Node::kill);
+    }
+}
+
+#[test]
+fn a_set_that_was_written_with_an_operators_key_stays_closed_without_the_flag() {
+    let site = site(Security::Plain);
+    fs::write(site.path("admin-key"), ADMIN_KEY).unwrap();
+    let mut set = Cluster::plan(&site, &[3], &[]);
+    lose_flags_after_first_write(&mut set, &["--admin-key-file=admin-key"], ADMIN_KEY);
+    for node in set.iter() {
+        wait_refusal(node, "");
+        assert_eq!(node.request("GET", "/v1/keys/written", b"").status, 401);
+    }
+    // The way to open it again.
+    set[0].set_flags(&["--insecure-no-auth"]).restart();
+    assert_eq!(set[0].insist("GET", "/v1/keys/written", b"").body, ADMIN_KEY.as_bytes());
+}
+
+#[test]
+fn a_write_in_the_pipeline_of_a_promotion_follows_the_mark_of_the_operators_key() {
+    budget::reserve(2);
+    let site = site(Security::Plain);
+    fs::write(site.path("admin-key"), ADMIN_KEY).unwrap();
+    let mut primary = site.start("primary", &[]);
+    let mut replica = primary.start_replica(&["--admin-key-file=admin-key"]);
+    replica.wait_ready();
+    primary.stop();
+    let mut client = wait_login(&replica, ADMIN_KEY);
+    client.send("REPLICAOF NO ONE\r\nSET written 1\r\n");
+    assert_eq!([client.next().text(), client.next().text()], ["OK"; 2]);
+    replica.kill();
+    replica.set_flags(&[]).serve();
+    assert_eq!(replica.request("GET", "/v1/keys/written", b"").status, 401);
+}
+
+#[test]
+fn an_operators_key_that_recovers_a_lost_password_does_not_close_the_set_for_good() {
+    let site = site(Security::Plain);
+    fs::write(site.path("admin-key"), ADMIN_KEY).unwrap();
+    let mut set = Cluster::plan(&site, &[3], &["--requirepass=lost"]).start();
+    expect_logins(&set, &["default lost"], &[""]);
+    set.iter_mut().for_each(|node| node.set_flags(&["--admin-key-file=admin-key"]).restart());
+    insist(&set, &format!("operator {ADMIN_KEY}"), "CONFIG SET requirepass new");
+    insist(&set, "new", "SET written 1");
+    set.iter_mut().for_each(|node| node.set_flags(&[]).restart());
+    insist(&set, "new", "CONFIG SET requirepass ''");
+    expect_logins(&set, &[""], &[]);
+}
 
 #[test]
 fn a_set_keeps_its_password_without_the_flag_and_a_member_with_the_flag_closes_it_again() {

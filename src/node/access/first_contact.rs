@@ -15,11 +15,9 @@ use emberkeep_storage::Role;
 use tokio::time::sleep;
 
 use super::Access;
-use crate::placement::FIRST;
 
 const HOLD_MAX: Duration = Duration::from_secs(2);
-/// The polling intervals at which a held request, and the node itself, check for the first contact.
-const HELD_POLL: Duration = Duration::from_millis(10);
+/// The interval between two checks for the first contact if no request is held.
 const OWN_POLL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -49,29 +47,23 @@ impl Access {
     }
 
     #[inline]
-    pub fn awaits_first_contact(&self) -> bool {
+    pub(super) fn awaits_first_contact(&self) -> bool {
         self.first_contact.is_due.load(Ordering::Relaxed) && self.is_holding()
     }
 
     #[cold]
     fn is_holding(&self) -> bool {
         let FirstContact { is_due, has_asked_first_set, replica_until, primary_until } = &self.first_contact;
-        let is_later_set =
-            || self.topology.joined_placement().is_some_and(|placement| placement.own != FIRST);
         let until = match self.log.role() {
             Role::Replica if self.may_lack_keys() => replica_until,
-            Role::Primary if is_later_set() && !has_asked_first_set.load(Ordering::Relaxed) => primary_until,
+            Role::Primary if self.is_later_set() && !has_asked_first_set.load(Ordering::Relaxed) => {
+                primary_until
+            }
             _ => {
                 is_due.store(false, Ordering::Relaxed);
                 return false;
             }
         };
         self.storage.monotonic() < *until.get_or_init(|| self.storage.monotonic() + HOLD_MAX)
-    }
-
-    pub async fn await_first_contact(&self) {
-        while self.awaits_first_contact() {
-            sleep(HELD_POLL).await;
-        }
     }
 }

@@ -20,6 +20,7 @@ mod guesses;
 mod keys;
 mod login;
 mod own_users;
+mod protection;
 mod table;
 mod throttle;
 mod user_changes;
@@ -45,6 +46,7 @@ use self::{
     first_contact::FirstContact,
     guesses::Guesses,
     login::Login,
+    protection::Protection,
     table::{AccessVersion, Table},
     throttle::Throttle,
 };
@@ -59,12 +61,14 @@ use super::{
     storage::Storage,
     topology::Topology,
 };
-use crate::sync::Mutex;
+use crate::{placement::FIRST, sync::Mutex};
 
 /// Minimum length of the operator's key. A shorter one could be guessed.
 const OPERATOR_KEY_MIN: usize = 16;
 /// The name of the operator's key in logs and lists.
 const OPERATOR: &str = "operator";
+/// The interval at which a held request checks whether it may run.
+const HELD_POLL: Duration = Duration::from_millis(10);
 
 /// Proof that a client has shown a key, or needs none.
 #[derive(Clone, Debug)]
@@ -111,6 +115,7 @@ pub(crate) struct Access {
     guesses: Guesses,
     questions: Questions,
     first_contact: FirstContact,
+    protection: Protection,
     /// Held while this node changes users.
     changing: tokio::sync::Mutex<()>,
     /// Why the users of the settings are not stored.
@@ -165,6 +170,7 @@ impl Access {
             guesses: Guesses::default(),
             questions: Questions::default(),
             first_contact: FirstContact::default(),
+            protection: Protection::default(),
             changing: tokio::sync::Mutex::default(),
             unstored: Mutex::default(),
             forward: OnceLock::new(),
@@ -245,6 +251,23 @@ impl Access {
     /// Whether this node may have yet to receive API keys or users: from its primary, or from the cluster that its set joins.
     fn may_lack_keys(&self) -> bool {
         self.log.is_behind() || self.topology.placement().is_some_and(|placement| placement.is_awaited())
+    }
+
+    fn is_later_set(&self) -> bool {
+        self.topology.joined_placement().is_some_and(|placement| placement.own != FIRST)
+    }
+
+    /// Whether requests must wait, because this node may lack revocations, or its data lacks the protection of its settings.
+    #[inline]
+    pub fn holds_requests(&self) -> bool {
+        self.awaits_first_contact() || self.awaits_protection()
+    }
+
+    /// Waits while this node [holds requests](Self::holds_requests).
+    pub async fn hold_request(&self) {
+        while self.holds_requests() {
+            tokio::time::sleep(HELD_POLL).await;
+        }
     }
 
     /// Whether any key exists.

@@ -62,6 +62,10 @@ impl Access {
             || !self.log.answering_replicas().is_empty()
     }
 
+    pub(super) fn lacks_peer_key(&self) -> bool {
+        self.has_peers() && !self.topology.is_detached() && !self.has_peer_key.load(Ordering::Relaxed)
+    }
+
     /// Returns when the change is durable, and in effect on this node. `change` may run several times.
     pub async fn change_users<T, E: From<Error>>(
         self: &Arc<Self>,
@@ -178,8 +182,7 @@ impl Access {
         if self.log.role() != Role::Primary {
             return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
         }
-        let needs_peer_key =
-            self.has_peers() && !self.topology.is_detached() && !self.has_peer_key.load(Ordering::Relaxed);
+        let needs_peer_key = self.lacks_peer_key();
         let (users, barrier) = self.config.change_document(|document| {
             by.into_iter().try_for_each(|caller| self.check_caller(caller))?;
             if next.revision != document.users.revision + 1 {

@@ -221,6 +221,10 @@ impl Connection {
     async fn work(&mut self) -> Result<(), End> {
         self.check_lease().await?;
         loop {
+            // This node may have become the primary during a pause, even by the previous command.
+            if self.shared.node.access().holds_requests() {
+                self.check_lease().await?;
+            }
             let pause = self.batch();
             let needs_loaded = match pause {
                 Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_) | Fail::NeedsUpgrade) => true,

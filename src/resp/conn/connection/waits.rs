@@ -31,11 +31,11 @@ const BEHIND_MAX: Duration = Duration::from_millis(100);
 
 impl Connection {
     /// Holds back the requests that have arrived, while this node may have been replaced as the primary without knowing it,
-    /// or has just started.
+    /// or has just started or become the primary.
     pub(super) async fn check_lease(&mut self) -> Result<(), End> {
         let node = &self.shared.node;
-        if node.access().awaits_first_contact() && !self.shared.is_sentinel {
-            Box::pin(node.access().await_first_contact()).await;
+        if node.access().holds_requests() && !self.shared.is_sentinel {
+            Box::pin(node.access().hold_request()).await;
         }
         if !self.shared.is_sentinel && node.replication().leader_lease().is_running() {
             self.session.client.expects_primary.store(true, Ordering::Relaxed);
