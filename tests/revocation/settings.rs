@@ -6,8 +6,8 @@ use super::{ask, expect_logins, insist, site, try_login, wait_login, wait_refusa
 use crate::support::{
     Cluster, Node, Security, budget,
     security::ADMIN_KEY,
-    wait::{rounds, wait_for},
-    wire::ValueExt,
+    wait::{eventually, rounds, wait_for},
+    wire::{Value, ValueExt},
 };
 
 /// Starts the nodes with these flags, and kills them all as soon as one has acknowledged a write. Restarts them without flags.
@@ -57,9 +57,10 @@ fn a_write_in_the_pipeline_of_a_promotion_follows_the_mark_of_the_operators_key(
     fs::write(site.path("admin-key"), ADMIN_KEY).unwrap();
     let mut primary = site.start("primary", &[]);
     let mut replica = primary.start_replica(&["--admin-key-file=admin-key"]);
-    replica.wait_ready();
-    primary.stop();
+    assert_eq!(primary.say("SET copied 1"), "+OK");
     let mut client = wait_login(&replica, ADMIN_KEY);
+    eventually(|| ask(&mut client, "GET copied").is_ok_and(|value| value == Value::Bulk("1".into())));
+    primary.stop();
     client.send("REPLICAOF NO ONE\r\nSET written 1\r\n");
     assert_eq!([client.next().text(), client.next().text()], ["OK"; 2]);
     replica.kill();
