@@ -44,6 +44,7 @@ fn a_set_that_was_written_with_an_operators_key_stays_closed_without_the_flag() 
     for node in set.iter() {
         wait_refusal(node, "");
         assert_eq!(node.request("GET", "/v1/keys/written", b"").status, 401);
+        eventually(|| node.health().contains("this node serves no client"));
     }
     // The way to open it again.
     set[0].set_flags(&["--insecure-no-auth"]).restart();

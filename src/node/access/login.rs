@@ -14,6 +14,7 @@ use super::{Access, Grant, OPERATOR, Pass, Right, Table, confirm::Answer, hash, 
 use crate::node::{
     configuration::users::{DEFAULT_USER, User, Users, hex_hash},
     error::{Code, Error, Result},
+    report::{Check, Status},
 };
 
 /// The login of a connection as a user.
@@ -81,6 +82,20 @@ impl Access {
     /// Whether a new login with this password succeeds.
     fn accepts(&self, name: &str, user: &User, hash: Option<&String>) -> bool {
         self.is_on(name, user) && (user.is_nopass || hash.is_some_and(|hash| user.hashes.contains(hash)))
+    }
+
+    /// Warns if the data requires keys, but no key or user exists with which a client could log in.
+    pub(in crate::node) fn lockout_check(&self) -> Option<Check> {
+        let admits = |(name, user): (&String, &Arc<User>)| {
+            self.is_on(name, user) && (user.is_nopass || !user.hashes.is_empty())
+        };
+        let is_locked = self.has_closing_key()
+            && !self.has_keys()
+            && !self.may_lack_keys()
+            && !self.keys().users.iter().any(admits);
+        let what = "this node serves no client, because its data requires an API key and it has none: start it with \
+                    --admin-key-file, or open it with --insecure-no-auth";
+        is_locked.then(|| ("access", Status::Warn, what.to_owned()))
     }
 
     /// Whether a client of the Redis port must log in.

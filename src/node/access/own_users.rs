@@ -23,9 +23,11 @@ const SEEN_MAX: usize = 10_000;
 /// The maximum length of the users that release 0.2.0 stored.
 const RELEASED_LEN_MAX: usize = 96 << 10;
 
-const OPENED: &str = "the settings no longer protect the user default: unless there are API keys, clients need no password now";
+const OPENED: &str = "the settings no longer protect the user default: clients need no password now, unless the data has API keys or has had \
+                      an operator's key";
 const KEPT: &str = "the settings of this node no longer protect the user default, but its stored login stays in effect: to open \
-                    the server, run CONFIG SET requirepass \"\"";
+                    the server, run CONFIG SET requirepass \"\", or ACL SETUSER default on nopass ~* &* +@all if that user is off or \
+                    has rules";
 const CLOSED: &str =
     "the user default needed no password, so this node has installed the one in its settings";
 
@@ -243,6 +245,8 @@ impl OwnUsers {
             });
         }
         let mut after = self.clone();
+        // This node may replace a password that has not reached it yet.
+        after.note_own_passwords(stored);
         (after.record.applied, after.pending) = (self.all_applied(), BTreeSet::new());
         if !is_too_long(wanted) {
             return after;
@@ -295,7 +299,11 @@ impl OwnUsers {
         seen.extend(all_fingerprints(&stored.all));
         seen.retain(|password| known.insert(password.clone()));
         seen.drain(..seen.len().saturating_sub(SEEN_MAX));
-        // A skipped edit counts as applied too, but its password was never in effect.
+        self.note_own_passwords(stored);
+    }
+
+    /// Remembers the applied passwords that are in effect. A skipped edit counts as applied too, but its password never was.
+    fn note_own_passwords(&mut self, stored: &Users) {
         let (in_effect, own) = (HashSet::<_>::from_iter(all_fingerprints(&stored.all)), &mut self.record.own);
         own.extend(all_fingerprints(&self.record.applied).filter(|password| in_effect.contains(password)));
         let mut known = HashSet::new();

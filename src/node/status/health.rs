@@ -89,6 +89,7 @@ impl HealthMonitor {
         checks.extend(self.live.flags_check());
         checks.extend(self.live.rules_check());
         checks.extend(self.access.users_check());
+        checks.extend(self.access.lockout_check());
         checks.extend(self.import_mode.import_check());
         checks.extend(self.dump_check());
         checks.extend(self.primary_port_check());

@@ -124,6 +124,27 @@ fn a_node_that_was_down_restores_no_revoked_password() {
 }
 
 #[test]
+fn a_node_can_go_back_to_a_password_that_it_replaced_before_it_had_seen_it_stored() {
+    let start = |own: Record, given, stored: &Users| {
+        let own = OwnUsers::new(
+            Definitions { users: users(given), fits: true, ..Definitions::default() },
+            own,
+            true,
+        );
+        let mut next = own.merge(stored, false).users;
+        let record = own.fit(stored, &next.clone(), &mut next, usize::MAX).record;
+        next.revision += 1;
+        next.note_revoked(stored);
+        (record, next)
+    };
+    let (_, by_another_node) = start(Record::default(), "default one", &Users::default());
+    let adopted = Record { applied: users("default one"), ..Record::default() };
+    let (record, stored) = start(adopted, "default two", &by_another_node);
+    assert_eq!(stored.all[DEFAULT_USER].hashes, ["two"]);
+    assert_eq!(start(record, "default one", &stored).1.all[DEFAULT_USER].hashes, ["one"]);
+}
+
+#[test]
 fn before_format_4_a_node_that_has_missed_two_edits_warns_if_it_starts_with_the_first() {
     let start = |applied, given, stored: &Users| {
         let defined =
