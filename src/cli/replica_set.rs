@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::PeerKey;
 use emberkeep_storage::{
-    Components, Fsync, holds_data,
+    Components, Fsync,
+    format::file_name::{SNAP_DIR, WAL_DIR},
+    holds_data,
     ledger::Ledger,
     vfs::{Vfs, memory::MemoryVfs},
 };
@@ -39,6 +41,14 @@ use crate::{
 /// A founder without a disk that dies at once never returns, so the others wait for it only this long.
 const FOUNDER_MAX: Duration = Duration::from_secs(30);
 
+/// The place of this node in its replica set.
+pub(super) struct Seat {
+    pub opening: Opening,
+    pub start: Start,
+    /// The format version of the set, if this directory becomes a copy of its data.
+    pub format: Option<u16>,
+}
+
 /// Finds out which replica set this node belongs to. If the set is not formed yet, waits for all members. `None`: the
 /// node belongs to no set.
 ///
@@ -50,7 +60,7 @@ pub(super) fn take_seat(
     key: Option<&PeerKey>,
     names: &Names,
     loading: &http::Loading,
-) -> Result<Option<(Opening, Start)>> {
+) -> Result<Option<Seat>> {
     let greeting = &loading.greeting;
     let (data_dir, peers) = (&settings.engine.data_dir, &settings.peers);
     // Without a disk every start is that of a new node.
@@ -102,22 +112,19 @@ pub(super) fn take_seat(
                     disk: leave out --fsync";
         return Err(Error::invalid(what));
     }
+    // The first startup may have ended just after it had created the data set, which then lacks its format version.
+    let is_unused = membership.set.is_some() && !membership.has_ledger && has_no_frame(vfs, data_dir);
     let hello = Hello {
         id: membership.id,
         name: peers.node_id.clone().unwrap_or_else(|| own_name(&names.http)),
         resp: names.resp.clone(),
-        has_data: holds_data(vfs, data_dir).map_err(Error::from_engine)?,
+        has_data: !is_unused && holds_data(vfs, data_dir).map_err(Error::from_engine)?,
         limits: Limits::of(&settings.engine),
         sees: BTreeMap::new(),
         set: membership.set.clone(),
     };
     greeting.set(&hello);
-    let waiting = |why: &str| {
-        tracing::warn!("waiting for the other members of the replica set: {why}");
-        let status = format!("waits for the other members of the replica set: {why}");
-        notify::started(&status);
-        loading.set(status);
-    };
+    let waiting = |why: &str| report_wait(loading, why);
     let runtime = tool::runtime()?;
     let set = match membership.set {
         Some(set) => set,
@@ -152,7 +159,7 @@ pub(super) fn take_seat(
         )
     })?;
     let is_founder = *founder == hello.id;
-    let of = match is_founder || hello.has_data {
+    let source = match is_founder || hello.has_data {
         true => None,
         // An empty directory becomes a copy of the founder's data set, which later all members have.
         false => {
@@ -162,14 +169,28 @@ pub(super) fn take_seat(
             let within = if is_memory_only { FOUNDER_MAX } else { Duration::MAX };
             let lost =
                 |_| Error::new(Code::Io, "no member of the replica set has its data: start this node again");
-            let status = runtime
-                .block_on(async { timeout(within, link::first_contact(&others, key, waiting)).await })
+            let (status, extras) = runtime
+                .block_on(async {
+                    timeout(within, link::first_contact_with_extras(&others, key, waiting)).await
+                })
                 .map_err(lost)??;
-            Some(status.data_set().map_err(Error::invalid)?)
+            Some((status.data_set().map_err(Error::invalid)?, extras.format_version))
         }
     };
-    let founds = is_founder.then(|| members.clone());
-    Ok(Some((Opening::Member(of), Start { hello, me, founds })))
+    let ((of, format), founds) = (source.unzip(), is_founder.then(|| members.clone()));
+    Ok(Some(Seat { opening: Opening::Member(of), start: Start { hello, me, founds }, format }))
+}
+
+/// Tells the log, the supervisor and the clients why the startup waits for other members.
+pub(super) fn report_wait(loading: &http::Loading, why: &str) {
+    tracing::warn!("waiting for the other members of the replica set: {why}");
+    let status = format!("waits for the other members of the replica set: {why}");
+    notify::started(&status);
+    loading.set(status);
+}
+
+fn has_no_frame(vfs: &dyn Vfs, data_dir: &Path) -> bool {
+    [WAL_DIR, SNAP_DIR].iter().all(|dir| vfs.list(&data_dir.join(dir)).is_ok_and(|files| files.is_empty()))
 }
 
 /// Waits until the set has every write without this damaged member, and gives its directory a new id. [`take_seat`] does the rest.

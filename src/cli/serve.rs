@@ -36,7 +36,7 @@ use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::sockets::{Sockets, Transient};
-use super::{exit::Failed, files, key_rules, notify, peers, reload, replica_set};
+use super::{exit::Failed, files, key_rules, notify, peers, reload, replica_set, replica_set::Seat};
 use crate::{
     cluster,
     config::{TlsFiles, threads_on},
@@ -184,6 +184,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         seat.as_ref(),
         (config.new_format, settings.peers.join.is_some()),
         key.as_ref(),
+        |why| replica_set::report_wait(&loading, why),
     )?;
     (config.max_key_size, config.max_value_size) = size_limits::wanted(&node, &config, is_new);
     key_rules::begin(&node, &config, seat.is_some(), &runtime)?;
@@ -525,11 +526,11 @@ fn open(
         let failed = |e| format!("cannot create the data directory dir={}: {e}", dir.display());
         create_dirs(&*components.vfs, parent).map_err(|e| Error::new(Code::Io, failed(e)))?;
     }
-    let (opening, seat) = match opening {
-        Some(opening) => (opening, None),
+    let (opening, seat, format) = match opening {
+        Some(opening) => (opening, None, None),
         None => match replica_set::take_seat(settings, &components, key.as_ref(), names, loading)? {
-            Some((opening, seat)) => (opening, Some(seat)),
-            None => (peers::opening(settings, listener, &components, key, loading)?, None),
+            Some(Seat { opening, start, format }) => (opening, Some(start), format),
+            None => (peers::opening(settings, listener, &components, key, loading)?, None, None),
         },
     };
     load_state.set_role(loading::role_of(&opening));
@@ -567,7 +568,12 @@ fn open(
         .map_err(restored::explain_excess)
     };
     let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
-    Ok((if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?, seat))
+    let node = if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?;
+    // This precedes the first vote: if the founder dies, a member with an older version could lead, and store no users.
+    if let Some(version) = format {
+        node.engine().upgrade_format_to(version).map_err(Error::from_engine)?;
+    }
+    Ok((node, seat))
 }
 
 /// The signals that stop the server.

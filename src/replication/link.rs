@@ -27,7 +27,7 @@ use super::{
     },
     record::{self, Record},
     rivals, sources,
-    status::Status,
+    status::{Extras, Status},
     witness,
 };
 use crate::node::{
@@ -74,10 +74,19 @@ pub async fn first_contact(
     key: Option<&PeerKey>,
     waiting: impl Fn(&str),
 ) -> Result<Status> {
+    first_contact_with_extras(primaries, key, waiting).await.map(|(status, _)| status)
+}
+
+/// As [`first_contact`], and also returns the [`Extras`] of the status.
+pub(crate) async fn first_contact_with_extras(
+    primaries: &[Address],
+    key: Option<&PeerKey>,
+    waiting: impl Fn(&str),
+) -> Result<(Status, Extras)> {
     loop {
         for (at, primary) in primaries.iter().enumerate() {
-            match Peer::new(primary.clone(), key.cloned()).status().await {
-                Ok(status) => return Ok(status),
+            match Peer::new(primary.clone(), key.cloned()).status_with_extras().await {
+                Ok(answer) => return Ok(answer),
                 Err(Refused(Refusal::Fork(what) | Refusal::Other(what) | Refusal::OtherData(what))) => {
                     return Err(Error::invalid(what));
                 }

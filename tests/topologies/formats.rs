@@ -1,8 +1,10 @@
-//! A directory that follows, joins or is restored has the format version of its source.
+//! A directory that follows, joins or is restored has the format version of its source. A new set has the newest.
+
+use std::fs;
 
 use serde_json::Value;
 
-use crate::support::{Node, Security, Site, wait::eventually};
+use crate::support::{Cluster, Node, Security, Site, wait::eventually};
 
 fn format_of(node: &Node) -> Value {
     node.json("/v1/log/status")["format_version"].take()
@@ -30,4 +32,33 @@ fn copies_take_the_format_of_their_source() {
     let joined = site.start("joined", &["--join", &url]);
     joined.wait_ready();
     eventually(|| format_of(&joined) == 3);
+}
+
+/// Regression: the others stayed at version 1, in which their primary could not store its password.
+#[test]
+fn a_new_member_has_the_format_of_a_founder_that_dies_at_once() {
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    set.iter_mut().for_each(Node::spawn);
+    set[1].wait_serving();
+    set[0].kill();
+    set[2].wait_serving();
+    assert_eq!([format_of(&set[1]), format_of(&set[2])], [4, 4]);
+}
+
+#[test]
+fn a_founder_gets_the_newest_format_after_a_failed_startup_a_silent_member_and_a_kill() {
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    fs::write(set[0].site.path("file"), "").unwrap();
+    set[1..].iter_mut().for_each(Node::spawn);
+    // The tier fails after the set is formed and the data set is created.
+    set[0].spawn_with(&["--max-resident=64MiB", "--tier-dir=file"]);
+    set[0].says("cannot create the tier");
+    set[0].end();
+    set[2].kill();
+    set[0].spawn();
+    set[0].says(&format!("no answer from {}", set[2].url()));
+    set[0].kill();
+    [0, 2].into_iter().for_each(|node| set[node].spawn());
+    set.iter_mut().for_each(Node::wait_serving);
+    assert_eq!(Vec::from_iter(set.iter().map(format_of)), [4; 3]);
 }
