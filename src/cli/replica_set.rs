@@ -189,6 +189,7 @@ pub(super) fn report_wait(loading: &http::Loading, why: &str) {
     loading.set(status);
 }
 
+/// A member creates its first segment with its first frame.
 fn has_no_frame(vfs: &dyn Vfs, data_dir: &Path) -> bool {
     [WAL_DIR, SNAP_DIR].iter().all(|dir| vfs.list(&data_dir.join(dir)).is_ok_and(|files| files.is_empty()))
 }

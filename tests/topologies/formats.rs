@@ -1,4 +1,4 @@
-//! A directory that follows, joins or is restored has the format version of its source. A new set has the newest.
+//! A directory that follows, joins or is restored has the format version of its source. New data has the newest.
 
 use std::fs;
 
@@ -8,6 +8,13 @@ use crate::support::{Cluster, Node, Security, Site, wait::eventually};
 
 fn format_of(node: &Node) -> Value {
     node.json("/v1/log/status")["format_version"].take()
+}
+
+fn fail_after_creating_the_data_set(node: &mut Node) {
+    fs::write(node.site.path("file"), "").unwrap();
+    node.spawn_with(&["--max-resident=64MiB", "--tier-dir=file"]);
+    node.says("cannot create the tier");
+    node.end();
 }
 
 #[test]
@@ -48,12 +55,8 @@ fn a_new_member_has_the_format_of_a_founder_that_dies_at_once() {
 #[test]
 fn a_founder_gets_the_newest_format_after_a_failed_startup_a_silent_member_and_a_kill() {
     let mut set = Cluster::plan(&Site::new(), &[3], &[]);
-    fs::write(set[0].site.path("file"), "").unwrap();
     set[1..].iter_mut().for_each(Node::spawn);
-    // The tier fails after the set is formed and the data set is created.
-    set[0].spawn_with(&["--max-resident=64MiB", "--tier-dir=file"]);
-    set[0].says("cannot create the tier");
-    set[0].end();
+    fail_after_creating_the_data_set(&mut set[0]);
     set[2].kill();
     set[0].spawn();
     set[0].says(&format!("no answer from {}", set[2].url()));
@@ -61,4 +64,12 @@ fn a_founder_gets_the_newest_format_after_a_failed_startup_a_silent_member_and_a
     [0, 2].into_iter().for_each(|node| set[node].spawn());
     set.iter_mut().for_each(Node::wait_serving);
     assert_eq!(Vec::from_iter(set.iter().map(format_of)), [4; 3]);
+}
+
+#[test]
+fn a_single_node_gets_the_newest_format_after_a_failed_first_startup() {
+    let mut node = Node::new(&[]);
+    fail_after_creating_the_data_set(&mut node);
+    node.serve();
+    assert_eq!(format_of(&node), 4);
 }

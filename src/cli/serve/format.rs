@@ -1,13 +1,16 @@
 //! The format version with which a new data set begins. Copies take that of their source instead.
 
+use std::time::Duration;
+
 use emberkeep_client::PeerKey;
+use emberkeep_storage::{Lsn, ledger::Ledger};
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     node::{
         Node, Role,
-        error::{Error, Result},
+        error::{Code, Error, Result},
         upgrade::FORMAT_COLLECTIONS,
     },
     replica_set::{
@@ -17,6 +20,9 @@ use crate::{
     replication::peer::Peer,
     tool,
 };
+
+/// A founder without a disk gives up before its members do, because they would return with other ids.
+const MEMORY_ONLY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Marks a new data set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no
 /// upgrade. The other members follow the founder. A set that `joins` a cluster takes later versions from there. Returns whether the
@@ -28,19 +34,25 @@ pub(super) fn begin(
     key: Option<&PeerKey>,
     waiting: impl Fn(&str),
 ) -> Result<bool> {
+    let is_memory_only = node.storage().is_memory_only();
+    // The directory may be left from a first startup that failed.
+    let is_new = is_memory_only
+        || node.recovery().last_lsn == Lsn::ZERO
+            && node.recovery().snapshot.is_none()
+            && !Ledger::exists(&*node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
     let version = match seat {
-        None if !joins
-            && node.role() == Role::Primary
-            && (node.recovery().created || node.storage().is_memory_only()) =>
-        {
-            wanted
-        }
-        // A node with data would be the founder.
-        Some(Start { founds: Some(members), hello, .. }) if !hello.has_data => {
+        _ if !is_new => return Ok(false),
+        None if !joins && node.role() == Role::Primary => wanted,
+        Some(Start { founds: Some(members), hello, .. }) => {
             let others = members.iter().filter(|(id, _)| **id != hello.id);
             let own = &node.names().http;
             let ask = others.map(|(_, member)| format_max(&member.http, own, key, &waiting));
-            let answers = tool::runtime()?.block_on(try_join_all(ask))?;
+            let within = if is_memory_only { MEMORY_ONLY_WAIT_MAX } else { Duration::MAX };
+            let lost =
+                |_| Error::new(Code::Io, "a member of the new replica set is gone: start this node again");
+            let answers = tool::runtime()?
+                .block_on(async { timeout(within, try_join_all(ask)).await })
+                .map_err(lost)??;
             let wanted = if joins { wanted.min(FORMAT_COLLECTIONS) } else { wanted };
             answers.into_iter().fold(wanted, u16::min)
         }
@@ -59,7 +71,9 @@ async fn format_max(http: &str, own: &str, key: Option<&PeerKey>, waiting: impl 
             Err(_) => "timed out".to_owned(),
         };
         if why != told {
-            waiting(&format!("no answer from {http} ({why})"));
+            let way_out =
+                "if it is gone for good, empty the directories of the new set, which has no data yet";
+            waiting(&format!("no answer from {http} ({why}); {way_out}"));
             told = why;
         }
         sleep(BOOTSTRAP_PAUSE).await;

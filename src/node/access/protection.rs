@@ -28,7 +28,7 @@ const NEVER: u64 = u64::MAX;
 pub(super) struct Protection {
     /// The settings have something to store, and the task that stores it runs.
     is_on: AtomicBool,
-    /// The LSN of the last configuration that needed no hold.
+    /// The LSN of the last configuration that lacked nothing.
     checked_at: AtomicU64,
     /// The last leadership in which an attempt failed. It holds no more requests, because a failure must not stop writes.
     failed_in: AtomicU64,
@@ -49,7 +49,10 @@ impl Access {
             (self.clone(), self.rules().operator.is_some() || !self.keys().own.pending.is_empty());
         access.protection.is_on.store(is_on, Relaxed);
         async move {
-            while access.protection.is_on.load(Relaxed) {
+            if !is_on {
+                return;
+            }
+            loop {
                 if access.is_leading() && access.lacks_protection() {
                     access.store_protection().await;
                 }
@@ -90,7 +93,10 @@ impl Access {
     #[cold]
     fn check_protection(&self) -> bool {
         let at = self.storage.engine.config_lsn();
-        let holds = self.protection.failed_in.load(Relaxed) != self.leadership() && self.lacks_protection();
+        if self.protection.failed_in.load(Relaxed) == self.leadership() {
+            return false;
+        }
+        let holds = self.lacks_protection();
         match holds {
             true => self.protection.is_awaited.notify_one(),
             false => self.protection.checked_at.store(at.0, Relaxed),

@@ -44,7 +44,7 @@ pub struct Hello {
     pub name: String,
     /// Its Redis port: `host:port`, or `:port` at the same host.
     pub resp: Option<String>,
-    /// An engine has opened its directory before. There may still be no entries.
+    /// An engine has opened its directory before, other than in an unfinished first startup of this set. It may have no entries.
     pub has_data: bool,
     /// Each member may become the primary, so all need the same. The memory may differ slightly.
     #[serde(default)]
