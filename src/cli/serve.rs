@@ -556,6 +556,7 @@ fn open(
             config.never_evict.iter().flatten().cloned().map(String::into_bytes).collect(),
         )
         .copy_must_fit(must_fit)
+        .new_format(settings.peers.join.is_none().then_some(config.new_format))
         .compress_min_gain(config.compress_min_gain);
     let open = || {
         Node::open_with_options(

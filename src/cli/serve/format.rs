@@ -24,7 +24,7 @@ use crate::{
 /// A founder without a disk gives up before its members do, because they would return with other ids.
 const MEMORY_ONLY_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Marks a new data set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no
+/// Marks a new replica set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no
 /// upgrade. The other members follow the founder. A set that `joins` a cluster takes later versions from there. Returns whether the
 /// data set is new. `waiting` is called with each new reason why a member does not say which versions it reads.
 pub(super) fn begin(
@@ -40,24 +40,21 @@ pub(super) fn begin(
         || node.recovery().last_lsn == Lsn::ZERO
             && node.recovery().snapshot.is_none()
             && !Ledger::exists(&*node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
-    let version = match seat {
-        _ if !is_new => return Ok(false),
-        None if !joins && node.role() == Role::Primary => wanted,
-        Some(Start { founds: Some(members), hello, .. }) => {
-            let others = members.iter().filter(|(id, _)| **id != hello.id);
-            let own = &node.names().http;
-            let ask = others.map(|(_, member)| format_max(&member.http, own, key, &waiting));
-            let within = if is_memory_only { MEMORY_ONLY_WAIT_MAX } else { Duration::MAX };
-            let lost =
-                |_| Error::new(Code::Io, "a member of the new replica set is gone: start this node again");
-            let answers = tool::runtime()?
-                .block_on(async { timeout(within, try_join_all(ask)).await })
-                .map_err(lost)??;
-            let wanted = if joins { wanted.min(FORMAT_COLLECTIONS) } else { wanted };
-            answers.into_iter().fold(wanted, u16::min)
-        }
-        _ => return Ok(false),
+    let (members, hello) = match seat {
+        Some(Start { founds: Some(members), hello, .. }) if is_new => (members, hello),
+        Some(_) => return Ok(false),
+        // The engine marks a single node itself.
+        None => return Ok(is_new && !joins && node.role() == Role::Primary),
     };
+    let others = members.iter().filter(|(id, _)| **id != hello.id);
+    let own = &node.names().http;
+    let ask = others.map(|(_, member)| format_max(&member.http, own, key, &waiting));
+    let within = if is_memory_only { MEMORY_ONLY_WAIT_MAX } else { Duration::MAX };
+    let lost = |_| Error::new(Code::Io, "a member of the new replica set is gone: start this node again");
+    let answers =
+        tool::runtime()?.block_on(async { timeout(within, try_join_all(ask)).await }).map_err(lost)??;
+    let wanted = if joins { wanted.min(FORMAT_COLLECTIONS) } else { wanted };
+    let version = answers.into_iter().fold(wanted, u16::min);
     node.engine().upgrade_format_to(version).map(|()| true).map_err(Error::from_engine)
 }
 

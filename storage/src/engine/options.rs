@@ -17,6 +17,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     index::share::ShareOf,
+    lsn::Lsn,
     settings::{Eviction, Fsync, Scope, Settings},
     sync::Mutex,
     tier::TierSettings,
@@ -31,6 +32,7 @@ pub struct OpenOptions {
     sizes_of: Option<SizesOf>,
     copy_must_fit: bool,
     min_gain: Option<u8>,
+    new_format: Option<u16>,
 }
 
 impl OpenOptions {
@@ -85,6 +87,18 @@ impl OpenOptions {
         OpenOptions { min_gain: percent.map(|percent| percent.clamp(1, 100)), ..self }
     }
 
+    /// A primary raises a data set without frames to this [format version](Engine::upgrade_format_to) before it writes the first
+    /// one, so no crash leaves new data at version 1. Existing data keeps its version.
+    #[must_use]
+    pub fn new_format(self, version: Option<u16>) -> OpenOptions {
+        OpenOptions { new_format: version, ..self }
+    }
+
+    fn mark_if_new(&self, core: &Core) -> Result<()> {
+        let is_new = core.report.last_lsn == Lsn::ZERO && core.report.snapshot.is_none();
+        self.new_format.filter(|_| is_new).map_or(Ok(()), |version| core.upgrade_format_to(version))
+    }
+
     fn check_fit(&self, core: &Core) -> Result<()> {
         let would_evict = core.report.evicted > 0
             || core.index.budget().excess() > 0 && core.settings.eviction != Eviction::NoEviction;
@@ -113,6 +127,7 @@ impl OpenOptions {
             Fsync::Off => {
                 let core = memory_only::open(settings, components)?;
                 core.set_scope(scope);
+                self.mark_if_new(&core)?;
                 core
             }
             _ => {
@@ -136,6 +151,7 @@ impl OpenOptions {
                         open::open(revised, components, purpose, tier, &|_| prefixes.clone(), progress)?;
                 }
                 self.check_fit(&core)?;
+                self.mark_if_new(&core)?;
                 core.rewind_time(lag);
                 let begun = core.begin_run(first);
                 begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;

@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{
-    Archive, PATCHED_LEN_MIN, PointInTime,
+    Archive, OpenOptions, PATCHED_LEN_MIN, PointInTime, Scope,
     inner::format::manifest::Manifest,
     offline::inspect::{Fact, inspect},
     sim::{choice::Choice, disk::SimDisk},
@@ -172,4 +172,27 @@ fn an_archive_and_what_is_restored_from_it_have_the_version_that_their_content_n
             assert_holds(&restored.open().unwrap(), wanted);
         }
     }
+}
+
+#[test]
+fn new_data_gets_the_wanted_version_after_any_power_cut_and_existing_data_keeps_its_own() {
+    let version_after_open = |lab: &Lab, wanted| {
+        let (options, components) = (OpenOptions::default().new_format(wanted), lab.components(7));
+        let engine =
+            options.primary(lab.settings.clone(), Scope::Standard, components, &|_| {}, &|_, _, _| {
+                Duration::ZERO
+            });
+        engine.unwrap().format_version()
+    };
+    let lab = Lab::new(settings());
+    assert_eq!(version_after_open(&lab, Some(4)), 4);
+    for point in lab.disk.crash_points() {
+        for choice in [Choice::None, Choice::All, Choice::Seeded(point.k())] {
+            let image =
+                Lab { disk: point.image(&choice), clock: lab.clock.clone(), settings: lab.settings.clone() };
+            assert_eq!(version_after_open(&image, Some(4)), 4, "cut at {} {choice}", point.k());
+        }
+    }
+    let existing = Lab::new(settings());
+    assert_eq!([None, Some(4)].map(|wanted| version_after_open(&existing, wanted)), [1, 1]);
 }
