@@ -67,6 +67,8 @@ fn more_clients_than_files_do_not_stop_the_log() {
     let flags = ["--segment-size", "64KiB", "--checkpoint-size", "64KiB", "--compress", "none"];
     let server = limited("ulimit -n 256", &flags);
     let mut client = server.connect();
+    // With several threads, a later connection could otherwise take the last place first.
+    assert_eq!(client.say("PING").to_string(), "+PONG");
     let _idle: Vec<Client> = (0..300).map(|_| server.connect()).collect();
     let value = vec![b'x'; 8 << 10];
     for n in 0..100 {

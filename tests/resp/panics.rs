@@ -43,10 +43,11 @@ fn a_panic_in_one_command_ends_its_connection_and_nothing_else() {
     one.say("HELLO 3");
     one.say("SUBSCRIBE news");
     assert_eq!(other.say("PUBLISH news x").to_string(), ":1");
+    // The message may come from another thread, so the next command could overtake it.
+    assert!(one.next().to_string().contains("news"));
     trap.0.store(true, Ordering::SeqCst);
     one.send("TIME\r\n");
-    // The message, and then the end.
-    assert!(one.read_all().contains("news"));
+    assert_eq!(one.read_all(), "");
     assert_eq!(other.say("GET k").to_string(), "\"v\"");
     wait_info(&mut other, "connected_clients", "1");
     assert_eq!(other.say("PUBLISH news x").to_string(), ":0");
