@@ -188,7 +188,7 @@ settings! {
     /// A member with damaged files copies the data of the others at most once in this time, and otherwise exits; none disables
     /// it [default: 24h]
     Replication "heal-interval" "SPAN", parse_span_or_none, field heal_interval: Option<Duration> = Some(HEAL_INTERVAL);
-    /// Format version of a new data set: release 0.2.0 reads up to 3. Existing data and
+    /// Format version of a new data set: release 0.3.0 reads up to 4. Existing data and
     /// copies ignore it [default: the newest that all founders read]
     Durability "format-version" "VERSION", value_parser!(u16).range(1..=i64::from(FORMAT_MAX)), field new_format: u16 = FORMAT_MAX;
     /// Name of this node in its replica set [default: its host and port]

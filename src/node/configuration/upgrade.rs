@@ -1,4 +1,4 @@
-//! The gate of the format version. Preview 2 reads version 1, preview 3 also version 2, and 0.2.0 version 3.
+//! The gate of the format version. Preview 2 reads version 1, preview 3 also version 2, 0.2.0 version 3, and 0.3.0 version 4.
 //!
 //! The mark in the MANIFEST is the only state, and each replica set has its own gate. The primary raises it when every member and
 //! every connected replica runs a release that reads the format. From then on, earlier releases get no log and cannot join.
@@ -85,7 +85,8 @@ pub(crate) fn too_new(version: u16) -> String {
     let release = match version {
         ..=FORMAT_COLLECTIONS => "preview 2",
         FORMAT_ZONES => "preview 3",
-        FORMAT_OPERATIONS.. => "release 0.2.0",
+        FORMAT_OPERATIONS => "release 0.2.0",
+        _ => "release 0.3.0",
     };
     format!("this data set has format version {version}, which {release} cannot read: upgrade the program")
 }

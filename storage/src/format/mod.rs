@@ -37,7 +37,7 @@ pub const FORMAT_VERSION_GAIN: u16 = 4;
 /// The version after [`Engine::upgrade_format`](crate::Engine::upgrade_format). [`FORMAT_VERSION_LATEST`] is newer.
 pub const FORMAT_VERSION_MAX: u16 = FORMAT_VERSION_COLLECTIONS;
 /// The newest version that this release reads: see [`Engine::upgrade_format_to`](crate::Engine::upgrade_format_to).
-pub const FORMAT_VERSION_LATEST: u16 = 4;
+pub const FORMAT_VERSION_LATEST: u16 = 5;
 
 /// Why bytes do not decode. The caller decides what that means: a torn tail and a damaged sector look the same here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
