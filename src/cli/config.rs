@@ -170,12 +170,9 @@ mod tests {
     fn the_defaults_in_the_help_are_those_that_hold() {
         let mut argv = vec!["emberkeep".to_owned()];
         for arg in sources::all() {
-            // An explicit --resp-port is `required`, which the default is not.
             let name = arg.get_long().unwrap();
             match default_of(&arg) {
-                Some(value) if value != "false" && name != "resp-port" => {
-                    argv.push(format!("--{name}={value}"))
-                }
+                Some(value) if value != "false" => argv.push(format!("--{name}={value}")),
                 _ => {}
             }
         }
@@ -188,10 +185,7 @@ mod tests {
         let engine = config(&argv[..1]).server.engine;
         let [max_key_size, max_value_size] =
             [engine.max_key_bytes, engine.max_value_bytes].map(|max| Some(max as u64));
-        assert_eq!(
-            config(&argv),
-            Config { has_eviction: true, max_key_size, max_value_size, ..config(&argv[..1]) }
-        );
+        assert_eq!(config(&argv), Config { max_key_size, max_value_size, ..config(&argv[..1]) });
     }
 
     #[test]

@@ -176,7 +176,7 @@ impl CrashTestFlags {
     fn evicts(&self) -> bool {
         let keys = u64::from(self.keys);
         let below = |limit: Option<Limit>, need: u64| limit.and_then(|l| l.0).is_some_and(|max| max < need);
-        let memory = Some(self.max_bytes().unwrap_or(Limit(Some(1 << 30))));
+        let memory = self.max_bytes();
         below(self.limits.max_items, keys) || below(memory, keys * ENTRY_BYTES_MAX)
     }
 }

@@ -35,10 +35,7 @@ pub(super) async fn on_hangup(mut hangups: Signal, node: Arc<Node>, started: Con
 }
 
 async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
-    let (mut change, scope) = (difference(&now.server, &next.server), next.scope);
-    if scope != now.scope {
-        change.eviction = Some(next.server.engine.eviction);
-    }
+    let change = difference(&now.server, &next.server);
     node.live().check_change(&change)?;
     let rules = Some(key_rules::of_flags(next)).filter(|rules| *rules != key_rules::of_flags(now));
     rules.iter().try_for_each(|rules| node.live().check_rules(rules))?;
@@ -51,10 +48,11 @@ async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
             node.live().set_max_resident(tier.max_resident, "SIGHUP")?;
         }
     }
-    // A replica set takes new flags when all its members have them.
-    let flags = if node.is_member() { change.take_shared(scope) } else { change.clone().take_shared(scope) };
-    node.live().change_here(change, scope, "SIGHUP").await?;
-    node.live().change_flags(flags);
+    node.live().change_here(change, "SIGHUP").await?;
+    if next.limits != now.limits {
+        node.live().change_flags(next.limits.clone()).await?;
+        tracing::info!(target: "audit", flags = next.limits.show(), "settings were changed by=SIGHUP");
+    }
     if let Some(rules) = rules {
         tokio::spawn(node.live().clone().store_rule_flags(rules));
     }
@@ -65,8 +63,6 @@ async fn apply(node: &Node, now: &Config, next: &Config) -> Result<()> {
 fn difference(now: &ServerSettings, next: &ServerSettings) -> Change {
     let level = next.log.level.clone().unwrap_or_else(|| "info".to_owned());
     Change {
-        eviction: (now.engine.eviction != next.engine.eviction).then_some(next.engine.eviction),
-        max_bytes: next.engine.max_bytes.filter(|_| now.engine.max_bytes != next.engine.max_bytes),
         // Only the mode `interval` uses it.
         fsync_interval: (now.engine.fsync == Fsync::Interval
             && now.engine.fsync_interval != next.engine.fsync_interval)
@@ -74,6 +70,7 @@ fn difference(now: &ServerSettings, next: &ServerSettings) -> Change {
         rate_limit: (now.access.rate_limit != next.access.rate_limit)
             .then_some(next.access.rate_limit.unwrap_or(0)),
         log_level: (now.log.level != next.log.level).then_some(level),
+        ..Change::default()
     }
 }
 
@@ -81,11 +78,11 @@ fn difference(now: &ServerSettings, next: &ServerSettings) -> Change {
 fn needs_restart(started: &Config, next: &Config) -> bool {
     let mut rest = next.clone();
     let (server, before) = (&mut rest.server, &started.server);
-    (server.engine.eviction, rest.scope) = (before.engine.eviction, started.scope);
-    server.engine.fsync_interval = before.engine.fsync_interval;
-    if server.engine.max_bytes.is_some() {
-        (server.engine.max_bytes, server.memory_percent) = (before.engine.max_bytes, before.memory_percent);
-    }
+    rest.limits.clone_from(&started.limits);
+    (server.engine.max_bytes, server.engine.max_items) = (before.engine.max_bytes, before.engine.max_items);
+    (server.memory_percent, server.has_derived_limit) = (before.memory_percent, before.has_derived_limit);
+    (server.engine.eviction, server.engine.fsync_interval) =
+        (before.engine.eviction, before.engine.fsync_interval);
     server.access.rate_limit = before.access.rate_limit;
     server.log.level.clone_from(&before.log.level);
     rest.never_evict.clone_from(&started.never_evict);

@@ -15,9 +15,9 @@ mod baseline;
 mod copies;
 mod format;
 mod loading;
+mod must_fit;
 mod recovery;
 mod redis_files;
-mod restored;
 mod size_limits;
 mod sockets;
 
@@ -188,14 +188,14 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     )?;
     (config.max_key_size, config.max_value_size) = size_limits::wanted(&node, &config, is_new);
     key_rules::begin(&node, &config, seat.is_some(), &runtime)?;
+    if seat.is_none() {
+        runtime.block_on(node.live().store_flags());
+    }
     if let Some(mode) = &config.redis_server {
         redis_files::load(&node, &mode.files, (&config, &redis_conf), &runtime)?;
     }
     config.notifications.iter().for_each(|letters| node.live().start_notifications(letters));
     node.live().resume_inherited();
-    if config.has_eviction {
-        node.live().note_eviction_flag();
-    }
     settings.peers.node_id.iter().for_each(|name| node.log().set_name(name));
     if is_attached {
         // Other nodes reconnect later, and ask for every message since this startup.
@@ -230,6 +230,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime.spawn(node.monitor().clone().run_watchdog(config.script_time).boxed());
     if member.is_none() {
         runtime.spawn(node.monitor().clone().watch_disk().boxed());
+        runtime.spawn(node.live().clone().keep().boxed());
     }
     if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
@@ -442,7 +443,7 @@ async fn serve(
         settings.tls.is_some(),
         &redis_line,
         (redis_threads, address.map(|_| settings.http.threads)),
-        settings.memory_percent,
+        settings.memory_percent.filter(|_| node.stats().max_bytes == settings.engine.max_bytes),
     );
     if config.redis_server.is_some() {
         block += "* Ready to accept connections tcp\n";
@@ -549,24 +550,23 @@ fn open(
         }
         loading.set(shown);
     };
-    let must_fit = !config.has_eviction && seat.is_none() && restored::may_be_restored(settings, &*vfs)?;
     let options = OpenOptions::default()
         .tier(config.tier.clone())
         .never_evict_until_stored(
             config.never_evict.iter().flatten().cloned().map(String::into_bytes).collect(),
         )
-        .copy_must_fit(must_fit)
+        .must_fit(must_fit::condition(config, seat.is_some(), &*vfs)?)
         .new_format(settings.peers.join.is_none().then_some(config.new_format))
         .compress_min_gain(config.compress_min_gain);
     let open = || {
         Node::open_with_options(
             settings.engine.clone(),
-            (config.scope, options),
+            (config.limits.clone(), options),
             components,
             opening,
             &progress,
         )
-        .map_err(restored::explain_excess)
+        .map_err(must_fit::explain_excess)
     };
     let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
     let node = if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?;

@@ -41,6 +41,8 @@ pub struct ServerSettings {
     /// `engine.max_bytes` as a share of the memory that this process may use, in per cent. `None` (the default): the limit was
     /// given in bytes.
     pub memory_percent: Option<u8>,
+    /// No memory limit was given, so `engine.max_bytes` applies only unless the data has one. Default no.
+    pub has_derived_limit: bool,
     /// Memory for arriving requests over 64 KiB, in bytes, on both ports together. When it is full, further requests wait, and
     /// are refused after a while. A request longer than this is read when there is no other. Default 512 MiB.
     pub request_bytes_max: u64,
@@ -245,6 +247,7 @@ impl Default for ServerSettings {
             tls: None,
             halt_grace: Some(Duration::from_secs(5)),
             memory_percent: None,
+            has_derived_limit: false,
             request_bytes_max: 512 << 20,
             http: HttpSettings::default(),
             resp: Some(RespSettings::default()),

@@ -64,11 +64,7 @@ async fn set_limit(node: &Node, max: u64) -> Result<()> {
         return Ok(());
     }
     node.live()
-        .change_here(
-            Change { max_bytes: Some(max), ..Change::default() },
-            node.storage().policy().scope,
-            "memory of the container",
-        )
+        .change_here(Change { max_bytes: Some(max), ..Change::default() }, "memory of the container")
         .await
 }
 

@@ -92,7 +92,8 @@ use self::{
 pub(crate) use self::{
     blocking::{run_blocking, run_for},
     configuration::{
-        ConfigStore, clock_lag, functions, joins, key_rules, set_settings, size_limits, upgrade, users,
+        ConfigStore, clock_lag, document::has_no_stored_limits, functions, joins, key_rules, set_settings,
+        size_limits, upgrade, users,
     },
     entries::{store, transaction},
     events::messages,
@@ -388,7 +389,15 @@ impl Node {
     pub(crate) async fn promote_with(self: &Arc<Self>, is_forced: bool) -> Result<Promotion> {
         let node = self.clone();
         let promotion = tokio::spawn(async move {
-            node.topology.promote_to_the_end(is_forced, node.live.inherit_policy()).await
+            let live = node.live.clone();
+            // The new primary must not evict by settings that its last frames have replaced.
+            let prepare = run_blocking(move || {
+                live.resume_inherited();
+                live.apply_settings()
+            });
+            let promotion = node.topology.promote_to_the_end(is_forced, prepare).await?;
+            node.live.store_flags().await;
+            Ok(promotion)
         });
         promotion.await.map_err(|panic| Error::new(Code::Io, format!("the promotion failed: {panic}")))?
     }

@@ -1,10 +1,13 @@
 //! Opens the data directory, and builds the parts of a node.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    slice,
+    sync::{Arc, OnceLock},
+};
 
 use emberkeep_client::Address;
 use emberkeep_storage::{
-    Components, DataSet, Fsync, OpenOptions, Progress, Role, Scope, Settings, TierSettings,
+    Components, DataSet, Eviction, Fsync, OpenOptions, Progress, Role, Scope, Settings, TierSettings,
 };
 
 use super::{
@@ -58,30 +61,34 @@ impl Node {
         opening: Opening,
         progress: &dyn Fn(Progress),
     ) -> Result<Node> {
+        let flags = Values::of(&settings, scope);
         Node::open_with_options(
             settings,
-            (scope, OpenOptions::default().tier(tier)),
+            (flags, OpenOptions::default().tier(tier)),
             components,
             opening,
             progress,
         )
     }
 
-    /// Opens the data with any options of the engine.
+    /// Opens the data with any options of the engine. The limits and the policy come from the data and from `flags`.
     pub(crate) fn open_with_options(
         settings: Settings,
-        (scope, options): (Scope, OpenOptions),
+        (flags, options): (Values, OpenOptions),
         components: Components,
         opening: Opening,
         progress: &dyn Fn(Progress),
     ) -> Result<Node> {
-        let (started, flags) = (components.clock.monotonic(), Values::of(&settings, scope));
-        let storage = open_storage(settings, (scope, options), components, &opening, progress)?;
+        let started = components.clock.monotonic();
+        let storage = open_storage(settings, (&flags, options), components, &opening, progress)?;
         let log = ReplicatedLog::new(&storage);
         let config = ConfigStore::new(&log);
         let topology = Topology::new(&config);
         let (access, import_mode) = (Access::new(&topology), ImportMode::new(&topology));
         let live = LiveSettings::new(&access, flags);
+        if !matches!(opening, Opening::Primary) {
+            live.apply_settings()?;
+        }
         let monitor = HealthMonitor::new(&live, &import_mode);
         let engine = storage.engine.clone();
         match opening {
@@ -120,12 +127,18 @@ impl Node {
 }
 
 pub(super) fn open_storage(
-    settings: Settings,
-    (scope, options): (Scope, OpenOptions),
+    mut settings: Settings,
+    (flags, options): (&Values, OpenOptions),
     components: Components,
     opening: &Opening,
     progress: &dyn Fn(Progress),
 ) -> Result<Arc<Storage>> {
+    let mut scope = Scope::default();
+    flags.write_to(&mut settings, &mut scope);
+    if matches!(opening, Opening::Replica(..)) && flags.max_bytes.is_none() {
+        // It holds what its primary holds, whose limit may be above the derived one.
+        settings.max_bytes = None;
+    }
     let exports = Exports::new(components.vfs.clone(), settings.data_dir.clone());
     let given =
         (settings.fsync == Fsync::Off && matches!(opening, Opening::Member(_))).then(|| settings.clone());
@@ -141,7 +154,13 @@ pub(super) fn open_storage(
     let engine = match opening {
         Opening::Primary => {
             options.primary(settings, scope, components, progress, &|config, settings, scope| {
-                document::inherit(config, settings, scope);
+                match document::settings_of(config) {
+                    Some(mut stored) => {
+                        stored.follow(slice::from_ref(flags));
+                        stored.in_force(slice::from_ref(flags)).write_to(settings, scope);
+                    }
+                    None => settings.eviction = Eviction::NoEviction,
+                }
                 document::clock_lag_of(config)
             })
         }

@@ -47,7 +47,8 @@ impl Node {
 
 impl Storage {
     pub fn simulated_with(disk: &SimDisk, clock: Arc<dyn Clock>) -> Arc<Storage> {
-        let options = (Scope::default(), OpenOptions::default());
+        let flags = Values::of(&Settings::new("/data"), Scope::default());
+        let options = (&flags, OpenOptions::default());
         open_storage(Settings::new("/data"), options, components(disk, clock), &Opening::Primary, &|_| ())
             .unwrap()
     }

@@ -39,7 +39,9 @@ pub(crate) fn block_with(
     (redis_threads, http_threads): (Option<usize>, Option<usize>),
     memory_percent: Option<u8>,
 ) -> String {
-    let settings = node.settings();
+    let stats = node.stats();
+    let settings =
+        &Settings { max_bytes: stats.max_bytes, max_items: stats.max_items, ..node.settings().clone() };
     let allowed = system::allowed_memory();
     let mut out = format!("{} {}\n", name::PRODUCT, name::VERSION);
     let data = match settings.fsync {

@@ -154,7 +154,7 @@ impl Driver {
         handlers.consensus.decide_suffrage_by(move |id| {
             own.upgrade().map_or(Suffrage::Unknown, |own| own.layout().suffrage(id, &own.links.reports))
         });
-        if let Err(error) = node.live().apply_set_settings() {
+        if let Err(error) = node.live().apply_settings() {
             tracing::warn!("this member does not use the settings of its set: {error}");
         }
         // Publishes the first view before clients are served.

@@ -149,7 +149,7 @@ impl EngineData {
     pub(super) fn lead(&self, term: u64, base: u64) -> Result<(), Error> {
         let _changing = self.changing.lock();
         // The new primary must not evict by a limit or a policy that the set has replaced.
-        self.node.live().apply_set_settings().ok();
+        self.node.live().apply_settings().ok();
         self.proposer.take(term);
         self.node
             .engine()

@@ -195,11 +195,11 @@ impl Follower {
         }
     }
 
-    /// Handles the status of the primary.
+    /// Handles the status of the primary. `limits` are those of this node.
     ///
     /// # Errors
     /// Why this node cannot follow it.
-    pub fn met(&mut self, status: &Status) -> Result<(), Refusal> {
+    pub fn met(&mut self, status: &Status, limits: Limits) -> Result<(), Refusal> {
         let own = self.engine.data_set();
         let refusal = match (status.data_set(), own) {
             (Err(what), _) => Some(what),
@@ -209,12 +209,7 @@ impl Follower {
             }
             // A member gets the limit of its set with the data.
             _ if self.engine.is_member() => None,
-            _ => {
-                // The pressure of a container may have lowered its limit, but a replica evicts nothing.
-                let own = Limits::in_force(&self.engine);
-                Limits { max_memory: own.max_memory.max(self.engine.settings().max_bytes), ..own }
-                    .refusal(status.limits)
-            }
+            _ => limits.refusal(status.limits),
         };
         self.runs.clone_from(&status.runs);
         match refusal {

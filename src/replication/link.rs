@@ -21,6 +21,7 @@ use super::{
     failover::{tell_old_primary, watch_replicas},
     follower::{Follower, Next, Refusal, Request, Taken},
     lease::{Lease, Terms},
+    limits::{self, Limits},
     peer::{
         NoReply::{self, Lost, NotReady, Refused},
         Peer, Records,
@@ -342,7 +343,7 @@ impl<'a> Connection<'a> {
                 if extras.run_id == self.node.run_id() {
                     return Err(Lost("this node has that address itself".to_owned()));
                 }
-                let met = self.follower.met(&status);
+                let met = self.follower.met(&status, Limits::of_flags(self.node));
                 if met.is_ok() && extras.format_version > self.node.config().format_version() {
                     self.node
                         .config()
@@ -368,8 +369,9 @@ impl<'a> Connection<'a> {
             }
             Request::Log(after) => {
                 // The primary would count a named replica as having everything up to that position.
-                let names = self.follower.copy().is_none().then(|| self.node.names());
-                let records = self.peer.log(after, names).await?;
+                let replica =
+                    self.follower.copy().is_none().then(|| (self.node.names(), limits::announced(self.node)));
+                let records = self.peer.log(after, replica).await?;
                 self.stream(records).await?;
             }
         }

@@ -241,13 +241,15 @@ impl Peer {
     ///
     /// # Errors
     /// [`NoReply`]; `Fork` or `TooOld` if the log cannot continue there.
-    pub async fn log(&self, after: Position, names: Option<&Names>) -> Result<Records, NoReply> {
+    pub async fn log(&self, after: Position, replica: Option<(&Names, u64)>) -> Result<Records, NoReply> {
+        let mut request = Request::builder();
         let mut target = format!("/v1/log?after={after}");
-        if let Some(Names { http, resp }) = names {
+        if let Some((Names { http, resp }, max_memory)) = replica {
             target += &format!("&http={http}");
             target.extend(resp.iter().map(|resp| format!("&resp={resp}")));
+            request = request.header(super::limits::MAX_MEMORY_HEADER, max_memory);
         }
-        self.upgrade(&target, PROTOCOL).await
+        self.switch(request.uri(target), PROTOCOL).await
     }
 
     /// Opens a connection, and upgrades it to `protocol`.
@@ -259,8 +261,17 @@ impl Peer {
         target: &str,
         protocol: &str,
     ) -> Result<TokioIo<hyper::upgrade::Upgraded>, NoReply> {
-        let response =
-            self.ask(target, &[(header::UPGRADE, protocol), (header::CONNECTION, "upgrade")]).await?;
+        self.switch(Request::get(target), protocol).await
+    }
+
+    async fn switch(
+        &self,
+        request: hyper::http::request::Builder,
+        protocol: &str,
+    ) -> Result<TokioIo<hyper::upgrade::Upgraded>, NoReply> {
+        let response = self
+            .send(request.header(header::UPGRADE, protocol).header(header::CONNECTION, "upgrade"))
+            .await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(self.unexpected(response.status().as_str()));
         }

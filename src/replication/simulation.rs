@@ -397,7 +397,7 @@ impl World {
             Next::Pause(pause) => node.paused_until = now + pause,
             Next::Ask(Request::Status) => {
                 let status = Status::of(&primary, primary.position().wait().unwrap()).unwrap();
-                if let Err(refusal) = follower.met(&status) {
+                if let Err(refusal) = follower.met(&status, status.limits) {
                     follower.refused(refusal);
                 }
                 if matches!(follower.link(), Link::Refused(_)) {

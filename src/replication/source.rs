@@ -20,6 +20,7 @@ use tokio::{
 
 pub(crate) use self::for_backup::ForBackup;
 use super::{
+    limits::Limits,
     record::{self, Record},
     status::Status,
 };
@@ -60,6 +61,8 @@ pub struct Source {
 pub struct Reader {
     /// The addresses of a replica; `None` for a tool.
     pub replica: Option<Advertised>,
+    /// The memory limit of a read replica, to which a derived limit of this node yields.
+    pub max_memory: u64,
     /// The proof of its API key, if it is no peer. The connection ends when the key is revoked.
     pub pass: Option<Pass>,
 }
@@ -102,6 +105,7 @@ impl Source {
             },
             resp: self.node.names().resp.clone(),
             members: self.node.replica_set().members.values().map(|member| member.http.to_string()).collect(),
+            limits: Limits::to_hold(&self.node),
             ..Status::of(self.engine(), position).map_err(Error::from_engine)?
         };
         // Read after the role. Otherwise a node that has just been promoted could look like an independent copy.
@@ -168,7 +172,7 @@ impl Source {
         reader: Reader,
         format_max: u16,
     ) {
-        let Reader { replica, pass } = reader;
+        let Reader { replica, max_memory, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());
         let name = address.as_ref().map_or_else(|| "none, a copy or a backup".to_owned(), Address::to_string);
         tracing::info!("the log is sent to another node, replica={name} after={}", log.position().lsn);
@@ -183,7 +187,7 @@ impl Source {
                 replica,
                 log.position().lsn,
                 log.bytes_behind().unwrap_or(0),
-                format_max,
+                (format_max, max_memory),
             )
         };
         let id = replica.map(join);

@@ -218,7 +218,7 @@ pub fn too_long(max: usize) -> Fail {
 pub fn text_of(error: &Error) -> String {
     let detail = error.detail();
     match error.code() {
-        Code::CacheFull => "OOM command not allowed when used memory > 'maxmemory'.".to_owned(),
+        Code::CacheFull => format!("OOM command not allowed when used memory > 'maxmemory'. {detail}"),
         Code::StorageFull => format!("MISCONF no space: {detail}"),
         Code::WalWriteFailed => format!("MISCONF the log has stopped, restart to recover: {detail}"),
         Code::ReadOnly => READ_ONLY.to_owned(),

@@ -12,11 +12,14 @@ use super::{
 use crate::{
     config::{RespSettings, TlsFiles, memory::MemoryLimit},
     node::{
-        Fsync, Settings, TierSettings,
+        Fsync, Scope, Settings, TierSettings,
         error::{Error, Result},
+        set_settings::{DERIVED_PERCENT, NO_LIMIT, Values},
     },
 };
 
+/// The derived limit on a system that does not report its memory.
+const UNKNOWN_MEMORY_LIMIT: u64 = 1 << 30;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval is longer with a tier, because a snapshot reads and writes all cold values.
 const CHECKPOINT_INTERVAL_WITH_TIER: Duration = Duration::from_secs(24 * 3600);
@@ -37,9 +40,10 @@ impl Config {
     pub(crate) fn from_flags(matches: &ArgMatches) -> Result<Config> {
         let (mut config, inputs) = read(matches);
         config.server.tls = inputs.tls()?;
-        config.resolve_ports(&inputs)?;
-        config.resolve_engine(&inputs)?;
+        config.resolve_ports(&inputs, matches.contains_id("port"))?;
         config.resolve_peers(&inputs)?;
+        config.resolve_limits(&inputs)?;
+        config.resolve_engine(&inputs)?;
         // A password can be removed while the server runs, which must not open it to the network.
         config.is_protected =
             config.users != UserSettings::default() && !config.server.access.insecure_no_auth;
@@ -57,8 +61,10 @@ impl Config {
         config
     }
 
-    fn resolve_ports(&mut self, inputs: &Inputs) -> Result<()> {
+    fn resolve_ports(&mut self, inputs: &Inputs, has_http_port: bool) -> Result<()> {
         let server = &mut self.server;
+        // Clients would write to another program without noticing. Further servers on one machine may give only `--port`.
+        server.resp.iter_mut().for_each(|resp| resp.required = !has_http_port);
         if self.binds.is_empty() {
             self.binds.push(Bind { address: server.listen.ip(), is_optional: false });
         }
@@ -98,11 +104,28 @@ impl Config {
         Ok(())
     }
 
+    /// Gives the engine the limits and the policy of new data. Existing data may replace them.
+    fn resolve_limits(&mut self, inputs: &Inputs) -> Result<()> {
+        let server = &mut self.server;
+        let keeps_log_in_memory = server.engine.fsync == Fsync::Off && !server.peers.members.is_empty();
+        let derived =
+            MemoryLimit::Percent(if keeps_log_in_memory { DERIVED_PERCENT / 3 } else { DERIVED_PERCENT });
+        let given = inputs.max_memory.map(MemoryLimit::bytes).transpose()?;
+        self.limits = Values {
+            max_bytes: given.map(|max| max.unwrap_or(NO_LIMIT)),
+            max_items: inputs.max_items.map(|limit| limit.0.unwrap_or(NO_LIMIT)),
+            eviction: inputs.eviction.map(|policy| policy.name().to_owned()),
+            notifications: None,
+            derived_bytes: derived.bytes().unwrap_or(Some(UNKNOWN_MEMORY_LIMIT)),
+        };
+        self.limits.write_to(&mut server.engine, &mut Scope::default());
+        server.memory_percent = inputs.max_memory.unwrap_or(derived).percent();
+        server.has_derived_limit = given.is_none();
+        Ok(())
+    }
+
     fn resolve_engine(&mut self, inputs: &Inputs) -> Result<()> {
         let engine = &mut self.server.engine;
-        if let Some(limit) = inputs.max_memory {
-            (engine.max_bytes, self.server.memory_percent) = (limit.bytes()?, limit.percent());
-        }
         let resident = inputs.resident_bytes()?;
         if let Some(resident) = resident {
             // Otherwise snapshots would write many times more than the log.

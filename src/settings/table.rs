@@ -28,8 +28,8 @@ use crate::{
         units::{parse_bytes, parse_span},
     },
     node::{
-        Fsync, Policy, Scope, TierSettings, key_rules::parse_prefix, traffic::unread::UNREAD_MAX,
-        upgrade::FORMAT_MAX, users::hex_hash,
+        Fsync, Policy, TierSettings, key_rules::parse_prefix, set_settings::Values,
+        traffic::unread::UNREAD_MAX, upgrade::FORMAT_MAX, users::hex_hash,
     },
     placement::autoscale::{Autoscale, parse_sets},
     replica_set::timing::Timing,
@@ -68,6 +68,8 @@ settings! {
         /// Whether clients on other machines always need a password or a key.
         is_protected: bool = false,
         redis_server: Option<RedisServer> = None,
+        /// The limits and the eviction policy that were given. The data has the others.
+        limits: Values = Values::default(),
     }
 
     /// File with settings, in TOML or JSON; `emberkeep config default` prints one
@@ -77,8 +79,8 @@ settings! {
     /// Threads that serve HTTP and gRPC, 1 to 256 [default: one per core; 1 in a replica set on two cores]
     Network "http-threads" "COUNT", value_parser!(u16).range(1..=256), field has_http_threads: bool = false,
         set |c, count| (c.server.http.threads, c.has_http_threads) = (count.into(), true);
-    /// Port of the Redis protocol, on the same address; 0 lets the system choose, off disables it. Without this flag,
-    /// if 6379 is in use, the server starts with HTTP only [default: 6379]
+    /// Port of the Redis protocol, on the same address; 0 lets the system choose, off disables it. A port that is in use stops the
+    /// startup. With --port alone, the server then serves only HTTP [default: 6379]
     Network "resp-port" "PORT" .parameter("port"), parse_resp_port, input resp_port: Option<u16>;
     /// A second port of the Redis protocol, on which every member of a replica set connects its clients to the current primary
     Network "primary-port" "PORT", value_parser!(u16), field primary_port: Option<u16> = None;
@@ -118,6 +120,9 @@ settings! {
     /// Push an element back to a list whose key has this prefix, if the reply to its pop may be lost. It can then be delivered twice.
     /// Repeat the flag, or separate prefixes with commas
     Network "redeliver" "PREFIX" .list(), text(), field redeliver: Vec<String> = Vec::new(), set |c, prefix| c.redeliver.push(prefix);
+    /// Whether a job that Celery, Sidekiq or RQ has popped returns to its queue if the server fails before the worker has it. The
+    /// job can then run twice [default: on]
+    Network "redeliver-jobs" "MODE", choice::<OnOff>(), field redelivers_jobs: bool = true, set |c, mode| c.redelivers_jobs = mode == OnOff::On;
     /// Keys in which workers keep their own records, so that a full store still accepts them. Those of Celery and BullMQ with their
     /// default names always count. Repeat the flag, or separate patterns with commas
     Network "consumer-keys" "PATTERN" .list(), text(), field consumer_keys: Vec<String> = CONSUMER_KEYS.map(str::to_owned).into(),
@@ -248,19 +253,18 @@ settings! {
     /// Bytes per second of the daily scrub, which reads all files again to find and repair damage before a restart
     /// needs them; 0 disables it [default: 8MiB]
     Durability "scrub-rate" "SIZE", parse_bytes, set |c, rate| c.server.engine.scrub_bytes_per_sec = rate;
-    /// Memory for entries: a size such as 4GiB, a share such as 60% of the cgroup's limit or of the
-    /// machine, or none [default: 1GiB]
+    /// Memory for entries: a size such as 4GiB, a share such as 60% of the cgroup's limit or of the machine, or none. New data with a
+    /// limit is a cache, which evicts [default: as stored, or 60%]
     Memory "max-memory" "SIZE" .common() .directive("maxmemory", from_maxmemory) .validated_as("max_bytes", IN_BYTES),
         MemoryLimit::parse, input max_memory: MemoryLimit;
-    /// Maximum number of entries, or none for no limit [default: none]
+    /// Maximum number of entries, or none for no limit [default: as stored, or none]
     Memory "max-items" "COUNT" .with(|arg| arg.visible_alias("capacity").allow_negative_numbers(true)) .validated_as("max_items", ""),
-        parse_count, set |c, Limit(count)| c.server.engine.max_items = count;
+        parse_count, input max_items: Limit;
     /// Which entries a full cache evicts: s3fifo, lru, lfu, ttl, random, sieve, wtinylfu or fifo; with
     /// noeviction it refuses writes instead. They spare collections without a TTL. The names of Redis work too:
-    /// allkeys-lru and the like evict any key, volatile-lru and the like only keys with a TTL [default: s3fifo]
-    Memory "eviction" "POLICY" .directive("maxmemory-policy", from_maxmemory_policy), Policy::parse,
-        field scope: Scope = Scope::default(), field has_eviction: bool = false,
-        set |c, policy| (c.server.engine.eviction, c.scope, c.has_eviction) = (policy.eviction, policy.scope, true);
+    /// allkeys-lru and the like evict any key, volatile-lru and the like only keys with a TTL [default: as stored; for new data
+    /// s3fifo with a limit, and noeviction without]
+    Memory "eviction" "POLICY" .directive("maxmemory-policy", from_maxmemory_policy), Policy::parse, input eviction: Policy;
     /// Keys with this prefix expire, but are never evicted. The flag adds to a list in the data. Repeat the flag, or separate prefixes
     /// with commas
     Memory "never-evict" "PREFIX" .list(), parse_prefix, field never_evict: Option<Vec<String>> = None,

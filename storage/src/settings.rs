@@ -167,7 +167,7 @@ pub struct Settings {
     /// Whether a request may ask for a lower [`Level`] than `fsync` has. Default no.
     pub allow_downgrade: bool,
     /// Bytes that entries may occupy, overhead included; above, entries are evicted.
-    /// `None`: no limit. Default 1 GiB; at least 64 KiB.
+    /// `None` (the default): no limit. At least 64 KiB.
     pub max_bytes: Option<u64>,
     /// Number of entries; above, entries are evicted. `None` (the default): no limit. At least 1.
     pub max_items: Option<u64>,
@@ -223,14 +223,14 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The defaults, with the data in `data_dir`.
+    /// The defaults, with the data in `data_dir`. They have no limit, so they evict nothing.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Settings {
             data_dir: data_dir.into(),
             fsync: Fsync::Always,
             fsync_interval: Duration::from_millis(100),
             allow_downgrade: false,
-            max_bytes: Some(1 << 30),
+            max_bytes: None,
             max_items: None,
             default_ttl: None,
             max_age: None,

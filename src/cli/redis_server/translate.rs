@@ -86,7 +86,6 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     }
     add_users(directives, &mut config.users)?;
     (config.binds, config.is_protected) = (binds(directives)?, directives.is_yes("protected-mode", true)?);
-    config.has_eviction = directives.last("maxmemory-policy").is_some();
     let files = files(directives, &mut redis_conf)?;
     config.redis_server = Some(RedisServer {
         has_http: http_port.is_some(),

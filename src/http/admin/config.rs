@@ -80,7 +80,7 @@ fn config(app: &App) -> Value {
         "eviction_scope": app.node.storage().policy().scope_name(),
         "never_evict": app.node.live().key_rules().never_evict,
         "max_bytes": app.node.stats().max_bytes,
-        "max_items": settings.max_items,
+        "max_items": app.node.stats().max_items,
         "max_key_bytes": app.node.engine().max_key_bytes(),
         "max_value_bytes": app.node.engine().max_value_bytes(),
         "rate_limit": app.node.rate_limit(),

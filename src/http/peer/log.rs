@@ -46,6 +46,7 @@ use crate::{
     replication::{
         failover::Notice,
         lease::{BackupProgress, Terms},
+        limits::MAX_MEMORY_HEADER,
         record::PROTOCOL,
         source::{self, Reader},
         sources,
@@ -245,7 +246,9 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     if !takes_leases(&request) {
         app.source.note_log_request(log.position().lsn);
     }
-    let reader = Reader { replica, pass: request.extensions().get::<Pass>().cloned() };
+    let max_memory = request.headers().get(MAX_MEMORY_HEADER).and_then(|max| max.to_str().ok()?.parse().ok());
+    let max_memory = max_memory.unwrap_or(u64::MAX);
+    let reader = Reader { replica, max_memory, pass: request.extensions().get::<Pass>().cloned() };
     let source = app.source.clone();
     Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
         let open = move || take_over(io);

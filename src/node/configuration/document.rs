@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use emberkeep_client::slot_of;
-use emberkeep_storage::{AckBarrier, Config, Level, Lsn, Scope, Settings, Share, limits::CONFIG_LEN_MAX};
+use emberkeep_storage::{AckBarrier, Config, Level, Lsn, Share, limits::CONFIG_LEN_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,19 +14,18 @@ use super::{
     clock_lag::ClockLag,
     joins::Joins,
     key_rules::KeyRules,
-    set_settings::{Chosen, Stored, is_nearly},
+    set_settings::Stored,
     upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS, FORMAT_ZONES},
     users::{Users, json_len},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        storage::policy::Policy,
-    },
+    node::error::{Code, Error, Result},
     placement::{FIRST, Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::MutexGuard,
 };
 
+/// The format version that stores `--max-items`.
+const FORMAT_ITEMS: u16 = 5;
 /// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
 const GROWN_LEN_MAX: usize = CONFIG_LEN_MAX - (8 << 10);
 
@@ -51,7 +50,7 @@ pub(in crate::node) struct Document {
     /// The set began from a copy, was refused as one, or has missed a move. A fenced set serves no key until the cluster confirms its map.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
-    /// The settings of the replica set that has, or had, this data.
+    /// The limits, the eviction policy, and the notifications of a replica set.
     #[serde(default, skip_serializing_if = "Stored::is_empty")]
     pub settings: Stored,
     /// The libraries of `FUNCTION LOAD`, as `functions` encodes them. Only in format version 2.
@@ -176,7 +175,9 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if !self.joins.is_empty()
+        if self.settings.max_items.is_some() {
+            FORMAT_ITEMS
+        } else if !self.joins.is_empty()
             || !self.users.revoked.is_empty()
             || !self.key_rules.is_empty()
             || !self.takeovers.is_empty()
@@ -309,26 +310,14 @@ pub(in crate::node) fn is_joined(placement: &Placement) -> bool {
     !placement.is_awaited() && placement.own != FIRST
 }
 
-/// Replaces the flags that a set had overridden, on a node that continues alone with its data: they would evict it.
-pub(in crate::node) fn inherit(config: &[u8], settings: &mut Settings, scope: &mut Scope) {
-    let Ok(Document { settings: stored, placement, .. }) = Document::parse(config) else { return };
-    if let Some(Chosen { value, flag }) = stored.max_bytes
-        && value != flag
-        && settings.max_bytes.is_some_and(|own| is_nearly(own, flag))
-    {
-        settings.max_bytes = Some(value);
-    }
-    let has_joined = placement.as_ref().is_some_and(is_joined);
-    let policy =
-        inherited(stored.eviction, Policy { eviction: settings.eviction, scope: *scope }, has_joined);
-    (settings.eviction, *scope) = (policy.eviction, policy.scope);
+/// The stored settings, for the engine. `None` if the document cannot be read: it may forbid any eviction.
+pub(in crate::node) fn settings_of(config: &[u8]) -> Option<Stored> {
+    Document::parse(config).ok().map(|document| document.settings)
 }
 
-/// Returns the set's policy if it overrides the flag `own`, and otherwise `own`. A cluster's policy also overrides a missing flag.
-pub(in crate::node) fn inherited(stored: Option<Chosen<String>>, own: Policy, has_joined: bool) -> Policy {
-    let stored =
-        stored.filter(|stored| stored.flag == own.name() || has_joined && own.name() == Policy::DEFAULT);
-    stored.and_then(|stored| Policy::parse(&stored.value).ok()).unwrap_or(own)
+/// Whether this configuration has neither a memory limit nor an eviction policy.
+pub(crate) fn has_no_stored_limits(config: &[u8]) -> bool {
+    settings_of(config).is_none_or(|stored| stored.max_bytes.is_none() && stored.eviction.is_none())
 }
 
 impl ConfigStore {
@@ -376,6 +365,9 @@ impl ConfigStore {
             document.takeovers.clear();
             document.takes_over = false;
         }
+        if self.format_version() < FORMAT_ITEMS {
+            document.settings.max_items = None;
+        }
         document.format = document.format_needed().into();
         let bytes = serde_json::to_vec(&document).expect("names and numbers are valid JSON");
         let mut barrier = AckBarrier::new(self.storage.engine.config_lsn(), Level::Disk);
@@ -401,7 +393,7 @@ mod tests {
     use std::{sync::mpsc, thread, time::Duration};
 
     use super::*;
-    use crate::node::{Key, Node};
+    use crate::node::{Key, Node, set_settings::Chosen};
 
     /// No recorded directory has a drained set or a running import.
     #[test]
@@ -451,6 +443,22 @@ mod tests {
             let stored = format!(r#"{{"format":4,"is_protected":false,"keys":[],{field}}}"#);
             let document = Document::parse(stored.as_bytes()).unwrap();
             assert_eq!((serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
+        }
+    }
+
+    #[test]
+    fn only_a_limit_of_items_needs_format_5() {
+        let settings = r#""max_bytes":null,"eviction":{"value":"noeviction","flag":""},"notifications":null"#;
+        for (format, items, needed) in
+            [("", "", 0), (r#""format":5,"#, r#","max_items":{"value":9,"flag":9}"#, 5)]
+        {
+            let stored =
+                format!(r#"{{{format}"is_protected":false,"keys":[],"settings":{{{settings}{items}}}}}"#);
+            let document = Document::parse(stored.as_bytes()).unwrap();
+            assert_eq!(
+                (serde_json::to_string(&document).unwrap(), document.format_needed()),
+                (stored, needed)
+            );
         }
     }
 

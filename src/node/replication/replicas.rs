@@ -42,6 +42,8 @@ struct Connected {
     at: Advertised,
     /// The newest format that the replica's release reads.
     format_max: u16,
+    /// The memory limit of the replica, and of its own replicas.
+    max_memory: u64,
     lsn: Lsn,
     /// Bytes of the log that the replica lacked when this node had written `log_bytes`.
     missing_bytes: u64,
@@ -88,6 +90,11 @@ impl Replication {
             .collect()
     }
 
+    /// The lowest memory limit of the read replicas that are connected.
+    pub(crate) fn lowest_replica_limit(&self) -> u64 {
+        self.replicas.lock().connected.values().map(|replica| replica.max_memory).min().unwrap_or(u64::MAX)
+    }
+
     /// Removes a replica that has disconnected.
     pub fn leave(&self, id: u64) {
         self.replicas.lock().connected.remove(&id);
@@ -130,7 +137,13 @@ impl ReplicatedLog {
 
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
     /// number.
-    pub fn replica_joined(&self, at: Advertised, lsn: Lsn, missing_bytes: u64, format_max: u16) -> u64 {
+    pub fn replica_joined(
+        &self,
+        at: Advertised,
+        lsn: Lsn,
+        missing_bytes: u64,
+        (format_max, max_memory): (u16, u64),
+    ) -> u64 {
         let mut replicas = self.replication.replicas.lock();
         // This replica may have an older connection, whose end was not noticed. It must not count as a second replica.
         replicas.connected.retain(|_, known| known.at.http != at.http);
@@ -139,6 +152,7 @@ impl ReplicatedLog {
         let connected = Connected {
             at,
             format_max,
+            max_memory,
             lsn,
             missing_bytes,
             log_bytes: self.storage.engine.stats().log_bytes,
@@ -227,10 +241,10 @@ mod tests {
     fn a_replica_counts_once_even_if_its_dead_connection_is_still_there() {
         let log = ReplicatedLog::simulated();
         let at = |text: &str| Advertised { http: text.parse().unwrap(), resp: None };
-        let dead = log.replica_joined(at("b:1"), Lsn(0), 0, 1);
-        let alive = log.replica_joined(at("b:1"), Lsn(0), 0, 1);
+        let dead = log.replica_joined(at("b:1"), Lsn(0), 0, (1, u64::MAX));
+        let alive = log.replica_joined(at("b:1"), Lsn(0), 0, (1, u64::MAX));
         assert_eq!(log.replicas_with(Lsn(0)), 1);
-        log.replica_joined(at("c:1"), Lsn(0), 0, 1);
+        log.replica_joined(at("c:1"), Lsn(0), 0, (1, u64::MAX));
         log.replica_confirmed(alive, Lsn(1), 10);
         // Reports of the dead connection have no effect.
         log.replica_confirmed(dead, Lsn(2), 10);

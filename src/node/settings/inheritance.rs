@@ -1,21 +1,15 @@
 //! The settings and functions that a set inherits from its cluster when it joins, before it has a slot. Otherwise a key that
 //! moves there could be evicted, go unreported, or lose its functions.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
-use emberkeep_storage::Role;
 use serde::{Deserialize, Serialize};
 
-use super::LiveSettings;
+use super::{LiveSettings, of_set::accept_excess};
 use crate::node::{
-    configuration::{
-        document::{inherited, is_joined},
-        set_settings::Values,
-        upgrade::FORMAT_OPERATIONS,
-    },
+    configuration::{document::is_joined, set_settings::Values, upgrade::FORMAT_OPERATIONS},
     error::Result,
     report::{Check, Status},
-    storage::policy::Policy,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,7 +37,7 @@ impl LiveSettings {
     /// Stores an inheritance in the log of this set, and applies it. May be repeated. `needs_format`: zones or the
     /// autoscaler would not work without the format of the cluster, so the join is retried instead.
     pub async fn inherit(
-        &self,
+        self: &Arc<Self>,
         Inheritance { eviction, notifications, functions, format }: Inheritance,
         needs_format: bool,
     ) -> Result<()> {
@@ -63,47 +57,36 @@ impl LiveSettings {
             })?;
             self.log.wait_for(barrier).await?;
         }
-        let change = Values {
-            // Sets may differ in size.
-            max_bytes: None,
-            eviction: Some(eviction).filter(|name| *name != own.eviction || name != Policy::DEFAULT),
-            notifications: Some(notifications).filter(|letters| *letters != own.notifications),
-        };
-        if change != Values::default() && !self.change_set(change.clone(), None).await? {
-            self.log.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await?;
-            self.apply_set_settings()?;
+        // Sets may differ in size, so the limits are not inherited.
+        let notifications = Some(notifications).filter(|letters| *letters != own.notifications);
+        let change = Values { eviction: Some(eviction), notifications, ..Values::default() };
+        if !self.log.is_member() {
+            // `change_stored` would only hold the change in the first format version.
+            self.log
+                .wait_for(self.store_settings(|stored| stored.change(change.clone(), self.flags()))?)
+                .await?;
+            change.notifications.iter().for_each(|letters| self.set_notifications(letters.clone()));
         }
-        Ok(())
+        self.change_stored(change, None).await.or_else(accept_excess)
     }
 
     pub fn has_joined(&self) -> bool {
         self.topology.placement().is_some_and(|placement| is_joined(&placement))
     }
 
-    /// On a set of one node: replaces inherited settings with an operator's change, or a restart would bring them back.
-    pub(super) async fn replace_inherited(&self, change: Values) -> Result<()> {
-        let stored = self.stored_settings();
-        let change = Values {
-            max_bytes: None,
-            eviction: stored.eviction.and(change.eviction),
-            notifications: stored.notifications.and(change.notifications),
-        };
-        if change == Values::default() || !self.has_joined() || self.log.role() != Role::Primary {
-            return Ok(());
-        }
-        self.log.wait_for(self.store_settings(|stored| stored.change(change, self.flags()))?).await
+    /// The letters of `notify-keyspace-events` that this set has inherited.
+    pub(super) fn inherited_letters(&self) -> Option<String> {
+        self.stored_settings().notifications.filter(|_| self.has_joined())
     }
 
-    /// Applies inherited settings at the startup or promotion of a set of one node. The engine has the eviction policy already.
+    /// Applies the inherited letters at the startup or promotion of a set of one node.
     pub fn resume_inherited(&self) {
-        if let Some(letters) = self.stored_settings().notifications.filter(|_| self.has_joined()) {
-            self.set_notifications(letters);
-        }
+        self.inherited_letters().into_iter().for_each(|letters| self.set_notifications(letters));
     }
 
-    /// Warns of an explicit flag that a joined set does not use.
+    /// Warns of a flag that a joined set does not use.
     pub(in crate::node) fn flags_check(&self) -> Option<Check> {
-        let flags = self.has_joined().then(|| self.explicit_flags())?;
+        let flags = self.has_joined().then(|| self.flags())?;
         let (policy, letters) =
             (self.storage.policy().name().to_owned(), self.notifications().borrow().clone());
         let differs = |name, flag: Option<String>, used: String| {
@@ -119,15 +102,5 @@ impl LiveSettings {
             letters,
         ))?;
         Some(("flags", Status::Warn, why))
-    }
-
-    /// As [`inherit`], for the policy of a replica that is about to be promoted.
-    pub(in crate::node) async fn inherit_policy(&self) -> Result<()> {
-        self.resume_inherited();
-        let own = self.storage.policy();
-        match inherited(self.stored_settings().eviction, own, self.has_joined()) {
-            policy if policy == own => Ok(()),
-            policy => self.storage.set_policy(policy).await,
-        }
     }
 }

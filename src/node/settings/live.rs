@@ -1,19 +1,18 @@
 //! Changes settings while the server runs: all requested ones, or none.
 //!
-//! Changes last until the next restart. Then the flags, the environment and the configuration file apply again. The exception
-//! are the settings of a replica set (`set_settings`).
+//! The memory limit and the eviction policy are stored with the data (`set_settings`). Other changes last until the next restart.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use emberkeep_storage::{Eviction, Scope, Settings};
 use tracing::level_filters::LevelFilter;
 
-use super::LiveSettings;
+use super::{LiveSettings, of_set::accept_excess};
 use crate::node::{
     access::Caller,
     blocking::run_blocking,
     configuration::set_settings::Values,
-    error::{Code, Error, Result},
+    error::{Error, Result},
     storage::policy::Policy,
 };
 
@@ -38,10 +37,10 @@ impl Change {
         *self == Change::default()
     }
 
-    /// Takes out the settings that belong to a replica set.
-    pub(crate) fn take_shared(&mut self, scope: Scope) -> Values {
+    /// Takes out the settings that are stored with the data.
+    fn take_stored(&mut self, scope: Scope) -> Values {
         let eviction = self.eviction.take().map(|eviction| Policy { eviction, scope }.name().to_owned());
-        Values { max_bytes: self.max_bytes.take(), eviction, notifications: None }
+        Values { max_bytes: self.max_bytes.take(), eviction, ..Values::default() }
     }
 }
 
@@ -55,76 +54,64 @@ impl LiveSettings {
     }
 
     /// Changes settings.
-    pub async fn change(&self, change: Change, by: &str) -> Result<()> {
+    pub async fn change(self: &Arc<Self>, change: Change, by: &str) -> Result<()> {
         self.change_with(change, Scope::Standard, None, (by, None)).await
     }
 
     /// Changes settings like `LiveSettings::change`, with the scope of a new policy, and new letters of `notify-keyspace-events`. The
     /// primary of a set checks the `caller`.
     pub async fn change_with(
-        &self,
-        change: Change,
+        self: &Arc<Self>,
+        mut change: Change,
         scope: Scope,
         notifications: Option<String>,
         (by, caller): (&str, Option<Caller>),
     ) -> Result<()> {
         self.check_change(&change)?;
-        let mut rest = change.clone();
-        let shared = Values { notifications: notifications.clone(), ..rest.take_shared(scope) };
-        // A member syncs every write, so this change is refused below.
-        let stored = if change.fsync_interval.is_some() {
-            Ok(false)
-        } else {
-            self.change_set(shared.clone(), caller).await
-        };
-        match stored {
-            Ok(false) => {
-                self.change_here(change, scope, by).await?;
-                notifications.into_iter().for_each(|letters| self.set_notifications(letters));
-                self.replace_inherited(shared).await
-            }
-            Err(error) if error.code() != Code::CacheFull => Err(error),
-            _ => {
-                let Values { max_bytes, eviction: policy, notifications } = shared;
-                tracing::info!(target: "audit", policy, max_bytes, notifications, "settings of the set were changed by={by}");
-                self.change_here(rest, scope, by).await
-            }
+        let stored = change.take_stored(scope);
+        // Applied first, because it can be refused.
+        self.change_here(Change { fsync_interval: change.fsync_interval.take(), ..Change::default() }, by)
+            .await?;
+        // Outside a set, only inherited letters are stored: a restart would bring those back.
+        let stores_letters = self.log.is_member() || self.inherited_letters().is_some();
+        let stored = Values { notifications: notifications.clone().filter(|_| stores_letters), ..stored };
+        self.change_stored(stored.clone(), caller).await.or_else(accept_excess)?;
+        if stored != Values::default() {
+            let Values { max_bytes, eviction: policy, notifications, .. } = stored;
+            tracing::info!(target: "audit", policy, max_bytes, notifications, "settings were changed by={by}");
         }
+        notifications
+            .filter(|_| !self.log.is_member())
+            .into_iter()
+            .for_each(|letters| self.set_notifications(letters));
+        self.change_here(change, by).await
     }
 
-    /// As [`change_with`](Self::change_with), but on this node only.
-    pub async fn change_here(&self, change: Change, scope: Scope, by: &str) -> Result<()> {
+    /// Changes settings on this node only, until its restart. It ignores the eviction policy.
+    pub async fn change_here(&self, change: Change, by: &str) -> Result<()> {
         self.check_change(&change)?;
         if change.is_empty() {
             return Ok(());
         }
-        let Change { eviction, max_bytes, fsync_interval, rate_limit, log_level } = change;
+        let Change { max_bytes, fsync_interval, rate_limit, log_level, .. } = change;
         if let Some(interval) = fsync_interval {
             // Applied first, because it can be refused.
             self.storage.engine.set_fsync_interval(interval).map_err(Error::from_engine)?;
         }
-        let eviction = eviction.map(|eviction| Policy { eviction, scope });
-        let (policy, level) = (eviction.map(Policy::name), log_level.as_deref());
-        let interval_ms = fsync_interval.map(|interval| interval.as_millis() as u64);
-        tracing::info!(target: "audit", policy, max_bytes, interval_ms, rate_limit, level, "settings were changed by={by}");
+        let (interval_ms, level) =
+            (fsync_interval.map(|interval| interval.as_millis() as u64), log_level.as_deref());
+        tracing::info!(target: "audit", max_bytes, interval_ms, rate_limit, level, "settings were changed by={by}");
         if let (Some(level), Some(set)) = (&log_level, self.set_log_level.get()) {
             set(level)?;
         }
         if let Some(limit) = rate_limit {
             self.access.set_rate_limit(Some(limit).filter(|limit| *limit > 0));
         }
-        if let Some(eviction) = eviction {
-            self.storage.set_policy(eviction).await?;
-        }
-        if let Some(max) = max_bytes {
-            let engine = self.storage.engine.clone();
-            match run_blocking(move || engine.set_max_bytes(max).map_err(Error::from_engine)).await {
-                // The limit applies, and health says that the cache is full.
-                Err(error) if error.code() == Code::CacheFull => {}
-                evicted => evicted?,
-            }
-        }
-        Ok(())
+        let Some(max) = max_bytes else { return Ok(()) };
+        let engine = self.storage.engine.clone();
+        run_blocking(move || engine.set_max_bytes(max).map_err(Error::from_engine))
+            .await
+            .or_else(accept_excess)
     }
 
     /// Changes the resident limit of this node. `by`: the requester, for the log.
@@ -158,11 +145,6 @@ impl LiveSettings {
         if let Some(max) = change.max_bytes {
             let settings = Settings { max_bytes: Some(max), ..self.storage.settings().clone() };
             settings.validate().map_err(Error::from_engine)?;
-            // A set stores a limit together with the flag that it overrides.
-            if self.log.is_member() && self.storage.settings().max_bytes.is_none() {
-                let what = "this server was started without a memory limit: restart it with --max-memory";
-                return Err(Error::invalid(what));
-            }
         }
         match &change.log_level {
             Some(level) if level.parse::<LevelFilter>().is_err() => Err(Error::invalid(format!(

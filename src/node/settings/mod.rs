@@ -5,8 +5,9 @@ pub mod live;
 pub(crate) mod of_cluster;
 pub(crate) mod of_set;
 
-use std::sync::{Arc, OnceLock, Weak, atomic::AtomicBool};
+use std::sync::{Arc, OnceLock, Weak};
 
+use emberkeep_storage::Role;
 use tokio::sync::watch;
 
 use self::{
@@ -33,9 +34,9 @@ pub(crate) struct LiveSettings {
     pub(super) topology: Arc<Topology>,
     pub(super) access: Arc<Access>,
     flags: Mutex<Values>,
-    /// The eviction policy in `flags` is not just the default.
-    has_eviction_flag: AtomicBool,
-    /// Changes that apply to this member only, until all members can read them.
+    /// Held while a node outside a set stores its settings.
+    settling: tokio::sync::Mutex<()>,
+    /// Changes that apply to this node only, until the data has them.
     held: Mutex<Values>,
     /// The values that the engine got last. The pressure of a container may have lowered its limit since.
     applied: Mutex<Values>,
@@ -48,16 +49,23 @@ pub(crate) struct LiveSettings {
 
 impl LiveSettings {
     pub(super) fn new(access: &Arc<Access>, flags: Values) -> Arc<LiveSettings> {
+        let storage = &access.storage;
+        // A primary was opened with its changed flags.
+        let held = match access.log.role() {
+            Role::Primary => access.config.document().unwrap_or_default().settings.changed_flags(&flags),
+            Role::Replica => Values::default(),
+        };
+        let applied = Values::of(storage.engine.settings(), storage.engine.scope());
         Arc::new(LiveSettings {
             storage: access.storage.clone(),
             log: access.log.clone(),
             config: access.config.clone(),
             topology: access.topology.clone(),
             access: access.clone(),
-            flags: Mutex::new(flags.clone()),
-            has_eviction_flag: Default::default(),
-            held: Default::default(),
-            applied: Mutex::new(flags),
+            flags: Mutex::new(flags),
+            settling: Default::default(),
+            held: Mutex::new(held),
+            applied: Mutex::new(applied),
             notifications: Default::default(),
             set: Default::default(),
             cluster: Default::default(),

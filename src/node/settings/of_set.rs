@@ -1,23 +1,33 @@
-//! Applies the settings that belong to a replica set (`configuration::set_settings`), and passes changes to its primary.
+//! Applies the settings that are stored with the data (`configuration::set_settings`), and stores changes of them.
+//!
+//! A single primary stores them itself. A member passes a change to its primary, and a read replica holds it until its promotion.
 
 use std::{
     pin::Pin,
-    sync::{Weak, atomic::Ordering},
+    sync::{Arc, Weak},
+    time::Duration,
 };
 
-use emberkeep_storage::AckBarrier;
+use emberkeep_storage::{AckBarrier, Role};
 use tokio::sync::watch;
 
 use super::LiveSettings;
 use crate::{
     node::{
         access::Caller,
-        configuration::set_settings::{Stored, Values},
-        error::{Error, Result},
+        blocking::run_blocking,
+        configuration::{
+            set_settings::{NO_LIMIT, Stored, Values},
+            upgrade::FORMAT_COLLECTIONS,
+        },
+        error::{Code, Error, Result},
         storage::policy::Policy,
     },
     sync::MutexGuard,
 };
+
+/// How often a node outside a set looks for a new configuration, role or replica.
+const KEEP_EVERY: Duration = Duration::from_millis(100);
 
 /// The primary's answer to a change.
 pub(crate) type Changed<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
@@ -27,8 +37,8 @@ pub(crate) trait ChangeSet: Send + Sync {
     /// Stores a change, and returns when this node has it. While a member's release cannot read the change, only this node holds it.
     fn change(&self, change: Values, by: Option<Caller>) -> Changed<'_>;
 
-    /// The values that the members' flags have in common.
-    fn common_flags(&self) -> Values;
+    /// The flags of this member, and of those that have reported.
+    fn known_flags(&self) -> Vec<Values>;
 }
 
 impl LiveSettings {
@@ -37,44 +47,51 @@ impl LiveSettings {
         self.set.get_or_init(|| set);
     }
 
-    /// Changes settings of the whole set. Returns false if this node is in no set.
-    pub(in crate::node) async fn change_set(&self, change: Values, by: Option<Caller>) -> Result<bool> {
+    /// Stores a change, and applies it. `CacheFull`: it applies, but the policy evicts nothing.
+    pub(super) async fn change_stored(self: &Arc<Self>, change: Values, by: Option<Caller>) -> Result<()> {
         match self.set.get().and_then(Weak::upgrade) {
-            Some(set) if change != Values::default() => set.change(change, by).await.map(|()| true),
-            _ => Ok(false),
+            _ if change == Values::default() => Ok(()),
+            Some(set) => set.change(change, by).await,
+            None => self.settle(change).await,
         }
     }
 
-    /// The changes that the set has not stored yet.
+    /// The changes that the data does not have yet.
     pub fn held_settings(&self) -> MutexGuard<'_, Values> {
         self.held.lock()
     }
 
-    /// The settings of this node's flags.
+    /// The flags of this node. Its derived limit yields to its read replicas.
     pub fn flags(&self) -> Values {
-        self.flags.lock().clone()
+        let (flags, room) = (self.flags.lock().clone(), self.log.replication.lowest_replica_limit());
+        Values { derived_bytes: flags.derived_bytes.map(|own| own.min(room)), ..flags }
     }
 
-    /// Notes that the operator has given `--eviction`.
-    pub fn note_eviction_flag(&self) {
-        self.has_eviction_flag.store(true, Ordering::Relaxed);
+    /// The flags of this node, with its own live changes.
+    pub fn own_limits(&self) -> Values {
+        let held = self.held_settings().clone();
+        held.or(self.flags.lock().clone())
     }
 
-    /// The flags, without a default policy.
-    pub(super) fn explicit_flags(&self) -> Values {
-        let (flags, is_explicit) = (self.flags(), self.has_eviction_flag.load(Ordering::Relaxed));
-        Values { eviction: flags.eviction.filter(|_| is_explicit), ..flags }
+    /// Takes flags that were read again. A replica set follows them when all its members have them.
+    pub async fn change_flags(self: &Arc<Self>, next: Values) -> Result<()> {
+        let changed = {
+            let mut flags = self.flags.lock();
+            let changed = next.without(&flags);
+            *flags = Values { notifications: flags.notifications.take(), ..next };
+            changed
+        };
+        if self.log.is_member() { Ok(()) } else { self.settle(changed).await.or_else(accept_excess) }
     }
 
-    /// Adopts flags that were read again.
-    pub fn change_flags(&self, change: Values) {
-        let mut flags = self.flags.lock();
-        *flags = change.or(flags.clone());
-    }
-
-    /// The settings that the set has stored.
+    /// The settings that the data has.
     pub fn stored_settings(&self) -> Stored {
-        self.config.document().map(|document| document.settings).unwrap_or_default()
+        self.config.cached_document().settings.clone()
+    }
+
+    /// Whether the data may get settings that no operator has asked to store. Preview 2 could not read them.
+    pub fn stores_flags(&self) -> bool {
+        self.config.format_version() >= FORMAT_COLLECTIONS
     }
 
     /// # Errors
@@ -87,29 +104,101 @@ impl LiveSettings {
         Ok(barrier)
     }
 
-    /// Gives the engine of this member the settings of its set. Blocks while a primary evicts down to a new limit.
+    /// The settings that apply to this node.
+    pub fn in_force(&self) -> Values {
+        let (mut stored, own) = (self.stored_settings(), self.flags());
+        if !self.log.is_member() {
+            stored.adopt(&own);
+        }
+        let flags =
+            self.set.get().and_then(Weak::upgrade).map_or_else(|| vec![own.clone()], |set| set.known_flags());
+        let held = self.held_settings().clone();
+        let values = held.or(stored.in_force(&flags));
+        Values { notifications: values.notifications.or(own.notifications), ..values }
+    }
+
+    /// Gives the engine the settings in force. Blocks while a primary evicts down to a new limit.
     ///
     /// # Errors
     /// `CacheFull`: they apply, but the policy evicts nothing. The errors of a write.
-    pub fn apply_set_settings(&self) -> Result<()> {
+    pub fn apply_settings(&self) -> Result<()> {
         let mut applied = self.applied.lock();
-        let set = self.set.get().and_then(Weak::upgrade);
-        let flags = set.map_or_else(|| self.flags(), |set| set.common_flags());
-        let flags = Values { notifications: self.flags().notifications, ..flags };
-        let wanted = self.held_settings().clone().or(self.stored_settings().values()).or(flags);
+        let (engine, mut wanted) = (&self.storage.engine, self.in_force());
+        if !self.log.is_member() {
+            // Only a set stores them, and a member opens its data before it takes part.
+            wanted.notifications.clone_from(&applied.notifications);
+        }
         let before = std::mem::replace(&mut *applied, wanted.clone());
         if wanted.notifications != before.notifications {
-            self.set_notifications(wanted.notifications.unwrap_or_default());
+            self.set_notifications(wanted.notifications.clone().unwrap_or_default());
         }
-        if let Some(name) = wanted.eviction.filter(|name| Some(name) != before.eviction.as_ref()) {
-            Policy::parse(&name)?.apply(&self.storage.engine)?;
-        }
-        // A member that was started without a limit does not take one. `/health` says so.
-        match (wanted.max_bytes, self.storage.settings().max_bytes) {
-            (Some(max), Some(_)) if wanted.max_bytes != before.max_bytes => {
-                self.storage.engine.set_max_bytes(max).map_err(Error::from_engine)
+        let policy = wanted.without(&before).eviction.map(|name| Policy::parse(&name)).transpose()?;
+        let (bytes, items) = (wanted.limit(), wanted.max_items.unwrap_or(NO_LIMIT));
+        let (old_bytes, old_items) = (before.limit(), before.max_items.unwrap_or(NO_LIMIT));
+        let set_limits = |are_higher: bool| {
+            let is_due = |new: u64, old: u64| new != old && (new > old) == are_higher;
+            let bytes = if is_due(bytes, old_bytes) { engine.set_max_bytes(bytes) } else { Ok(()) };
+            let items = if is_due(items, old_items) { engine.set_max_items(items) } else { Ok(()) };
+            bytes.and(items).map_err(Error::from_engine)
+        };
+        // In this order no key is evicted that both the old and the new settings keep.
+        let raised = set_limits(true);
+        policy.into_iter().try_for_each(|policy| policy.apply(engine))?;
+        set_limits(false).and(raised)
+    }
+
+    /// Outside a set: stores the flags and a change, if this node is the primary, and applies the result.
+    pub(super) async fn settle(self: &Arc<Self>, change: Values) -> Result<()> {
+        // The task finishes even if the request is dropped.
+        let live = self.clone();
+        let settled = tokio::spawn(async move {
+            let _turn = live.settling.lock().await;
+            let mut held = change.or(live.held_settings().clone());
+            if live.log.role() == Role::Primary && live.stores_flags() {
+                let (writer, change) = (live.clone(), std::mem::take(&mut held));
+                let write = move || {
+                    writer.store_settings(|stored| {
+                        let flags = writer.flags();
+                        stored.adopt(&flags);
+                        stored.change(change, flags);
+                    })
+                };
+                live.log.wait_for(run_blocking(write).await?).await?;
             }
-            _ => Ok(()),
+            *live.held_settings() = held;
+            let live = live.clone();
+            run_blocking(move || live.apply_settings()).await
+        });
+        settled
+            .await
+            .map_err(|panic| Error::new(Code::Io, format!("the settings were not changed: {panic}")))?
+    }
+
+    /// Outside a set: stores the flags of this startup or promotion. After a failure, [`keep`](Self::keep) tries again.
+    pub async fn store_flags(self: &Arc<Self>) {
+        if let Err(error) = self.settle(Values::default()).await.or_else(accept_excess) {
+            tracing::warn!("the limits and the eviction policy are not stored with the data yet: {error}");
+        }
+        let (flags, in_force) = (self.flags(), self.in_force());
+        let overridden = flags.without(&in_force);
+        if overridden != Values::default() && self.log.role() == Role::Primary {
+            let (overridden, stored) = (overridden.show(), in_force.without(&flags).show());
+            tracing::warn!(
+                "the data has {stored}, which overrides the unchanged {overridden}: CONFIG SET changes that"
+            );
+        }
+    }
+
+    /// Outside a set: follows the configuration of the primary, the format version and the limits of the read replicas.
+    pub async fn keep(self: Arc<Self>) {
+        let mut settled = None;
+        loop {
+            tokio::time::sleep(KEEP_EVERY).await;
+            let inputs =
+                (self.stored_settings(), self.flags(), self.log.role(), self.config.format_version());
+            if settled.as_ref() != Some(&inputs) {
+                settled = self.settle(Values::default()).await.or_else(accept_excess).ok().map(|()| inputs);
+            }
         }
     }
 
@@ -120,11 +209,17 @@ impl LiveSettings {
 
     /// Sets the letters of the flag, which apply unless the replica set has stored others.
     pub fn start_notifications(&self, letters: &str) {
-        self.change_flags(Values { notifications: Some(letters.to_owned()), ..Values::default() });
+        self.flags.lock().notifications = Some(letters.to_owned());
+        self.applied.lock().notifications = Some(letters.to_owned());
         self.set_notifications(letters.to_owned());
     }
 
     pub(in crate::node) fn set_notifications(&self, letters: String) {
         self.notifications.send_replace(letters);
     }
+}
+
+/// A limit below the data applies all the same, and health says that the cache is full.
+pub(super) fn accept_excess(error: Error) -> Result<()> {
+    if error.code() == Code::CacheFull { Ok(()) } else { Err(error) }
 }

@@ -91,8 +91,8 @@ impl HealthMonitor {
             }
             state.reads &= self.log.is_member();
         }
-        let has_all_items = state.memory.never_evicts
-            && self.storage.settings().max_items.is_some_and(|max| stats.items >= max);
+        let has_all_items =
+            state.memory.never_evicts && stats.max_items.is_some_and(|max| stats.items >= max);
         if has_all_items || state.memory.is_full() {
             let full = Finding::new(
                 Bad,

@@ -26,9 +26,6 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// The name of the policy of a node without `--eviction`.
-    pub const DEFAULT: &str = "s3fifo";
-
     /// Parses the name of a policy, ignoring case.
     ///
     /// # Errors
@@ -71,6 +68,11 @@ impl Policy {
             Scope::All => "all",
             Scope::Volatile => "volatile",
         }
+    }
+
+    /// Whether the policy never evicts.
+    pub fn keeps_all(self) -> bool {
+        self.eviction == Eviction::NoEviction
     }
 
     /// Ranks the policy. A higher rank evicts only a subset of the kinds of entries that a lower rank evicts.

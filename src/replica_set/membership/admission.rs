@@ -157,12 +157,14 @@ impl PeerHandlers {
     }
 
     fn check_limits(&self, hello: &Hello, address: &Address) -> Result<()> {
-        let flags =
-            Limits { max_memory: self.node.live().flags().max_bytes, ..Limits::of(self.node.settings()) };
-        let in_force = Limits { max_memory: self.node.stats().max_bytes, ..flags };
+        let (flags, in_force) = (Limits::of_flags(&self.node), Limits::to_hold(&self.node));
         let refusal =
             |limits| Hello { id: self.consensus.id(), limits, ..Hello::default() }.refusal(hello, address);
-        refusal(flags).and(refusal(in_force)).map_or(Ok(()), |differs| Err(Error::invalid(differs)))
+        let too_small =
+            hello.limits.refusal(in_force).filter(|_| flags.is_derived || hello.limits.is_derived);
+        let why =
+            refusal(flags).and(refusal(in_force)).or(too_small.map(|why| format!("{address} says: {why}")));
+        why.map_or(Ok(()), |why| Err(Error::invalid(why)))
     }
 
     /// Plans the join for a request. A repeated request continues the running join.

@@ -48,8 +48,9 @@ impl Engine {
         Self::open_revised(settings, components, progress, &|_, _| {})
     }
 
-    /// As [`open_with`](Self::open_with), and lets the configuration of the data set change the memory limit and the eviction policy
-    /// before anything is evicted. If it does, the data is loaded a second time.
+    /// As [`open_with`](Self::open_with), and lets the configuration of the data set change the limits and the eviction policy before
+    /// anything is evicted. `revise` gets the configuration of the snapshot, and then the last one. If the data did not fit the first
+    /// result and the second differs, the data is loaded again.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -196,6 +197,21 @@ impl Engine {
             core.index.set_eviction(core.eviction());
         }
         drop(switching);
+        self.evict_down()
+    }
+
+    /// Changes the limit of entries, as [`set_max_bytes`](Self::set_max_bytes) changes that of memory.
+    ///
+    /// # Errors
+    /// As there; `Invalid` for zero.
+    pub fn set_max_items(&self, max: u64) -> Result<()> {
+        Settings { max_items: Some(max), ..self.core.settings.clone() }.validate()?;
+        self.core.index.budget().set_max_items(max);
+        self.evict_down()
+    }
+
+    fn evict_down(&self) -> Result<()> {
+        let core = &self.core;
         if core.role() == Role::Replica {
             return Ok(());
         }

@@ -62,7 +62,7 @@ pub use self::{
         read::About,
         ready::Ready,
     },
-    options::OpenOptions,
+    options::{MustFit, OpenOptions},
     prediction::Prediction,
     removal::OnRemoval,
     replication::{

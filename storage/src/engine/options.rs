@@ -9,19 +9,22 @@ use crate::{
         never_evict::NeverEvict,
         recovery::{
             memory_only,
-            open::{self, Purpose},
+            open::{self, LimitsOf, Purpose},
         },
         replication::copy::DataSet,
         report::Progress,
         size_limits::{SizeLimits, SizesOf},
     },
     error::{Error, ErrorKind, Result},
-    index::share::ShareOf,
+    index::{prefixes::Prefixes, share::ShareOf},
     lsn::Lsn,
     settings::{Eviction, Fsync, Scope, Settings},
     sync::Mutex,
     tier::TierSettings,
 };
+
+/// Gets the configuration of the data set, and whether the directory is a copy that has never been a primary.
+pub type MustFit = fn(config: &[u8], is_copy: bool) -> bool;
 
 /// Opens an engine with choices that [`Settings`] has no fields for.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +33,7 @@ pub struct OpenOptions {
     share_of: Option<ShareOf>,
     never_evict: NeverEvict,
     sizes_of: Option<SizesOf>,
-    copy_must_fit: bool,
+    must_fit: Option<MustFit>,
     min_gain: Option<u8>,
     new_format: Option<u16>,
 }
@@ -73,11 +76,10 @@ impl OpenOptions {
         OpenOptions { sizes_of: Some(sizes_of), ..self }
     }
 
-    /// Opening fails with `CacheFull` instead of evicting, if the directory is a copy that has never been a primary, and its data
-    /// exceeds the limits. Its source may have had other limits, or no eviction.
+    /// Opening fails with `CacheFull` instead of evicting, if the data exceeds the limits and `must_fit` returns true.
     #[must_use]
-    pub fn copy_must_fit(self, copy_must_fit: bool) -> OpenOptions {
-        OpenOptions { copy_must_fit, ..self }
+    pub fn must_fit(self, must_fit: Option<MustFit>) -> OpenOptions {
+        OpenOptions { must_fit, ..self }
     }
 
     /// A new value is stored compressed only if it shrinks by this percentage, which is clamped to 1 to 100. `None` means 30 for data of
@@ -102,8 +104,10 @@ impl OpenOptions {
     fn check_fit(&self, core: &Core) -> Result<()> {
         let would_evict = core.report.evicted > 0
             || core.index.budget().excess() > 0 && core.settings.eviction != Eviction::NoEviction;
-        if self.copy_must_fit && would_evict && core.lock_manifest()?.current().is_copy {
-            return Err(Error::new(ErrorKind::CacheFull, "the copied data exceeds the limits"));
+        if let Some(must_fit) = self.must_fit.filter(|_| would_evict)
+            && must_fit(&core.config.get().bytes, core.lock_manifest()?.current().is_copy)
+        {
+            return Err(Error::new(ErrorKind::CacheFull, "the data exceeds the limits"));
         }
         Ok(())
     }
@@ -131,24 +135,35 @@ impl OpenOptions {
                 core
             }
             _ => {
-                let mut purpose =
-                    Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false, scope };
-                let (tier, never_evict) =
-                    (self.tier.as_ref(), |config: &[u8]| self.never_evict.prefixes(config));
+                let purpose = Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false };
+                let revised = |config: &[u8]| {
+                    let (mut settings, mut scope) = (settings.clone(), scope);
+                    let lag = revise(config, &mut settings, &mut scope);
+                    ((settings, scope), lag)
+                };
+                let load = |never_evict: &dyn Fn(&[u8]) -> Prefixes, limits_of: LimitsOf<'_>| {
+                    let (settings, components) = (settings.clone(), components.clone());
+                    open::open(
+                        settings,
+                        components,
+                        purpose,
+                        self.tier.as_ref(),
+                        (never_evict, limits_of),
+                        progress,
+                    )
+                };
                 let (mut core, mut first) =
-                    open::open(settings.clone(), components.clone(), purpose, tier, &never_evict, progress)?;
-                let mut revised = settings.clone();
-                let lag = revise(&core.config.get().bytes, &mut revised, &mut purpose.scope);
+                    load(&|config| self.never_evict.prefixes(config), &|config| revised(config).0)?;
+                let (limits, lag) = revised(&core.config.get().bytes);
                 // The log may protect keys that the snapshot did not.
-                let prefixes = never_evict(&core.config.get().bytes);
+                let prefixes = self.never_evict.prefixes(&core.config.get().bytes);
+                let loaded_scope = *core.scope.lock().expect("no panic while it is copied");
                 if core.report.evicted > 0 && !prefixes.is_empty()
-                    || (revised.max_bytes, revised.eviction, purpose.scope)
-                        != (settings.max_bytes, settings.eviction, scope)
+                    || (&core.settings, loaded_scope) != (&limits.0, limits.1)
                 {
                     // Evictions reach the log only when the run begins.
                     drop(core);
-                    (core, first) =
-                        open::open(revised, components, purpose, tier, &|_| prefixes.clone(), progress)?;
+                    (core, first) = load(&|_| prefixes.clone(), &|_| limits.clone())?;
                 }
                 self.check_fit(&core)?;
                 self.mark_if_new(&core)?;
@@ -203,8 +218,7 @@ impl OpenOptions {
         if settings.fsync == Fsync::Off {
             return Err(Error::invalid("a replica needs a log, and this engine keeps nothing on a disk"));
         }
-        let purpose =
-            Purpose { role: Role::Replica, of, is_archive: false, is_member, scope: Scope::default() };
+        let purpose = Purpose { role: Role::Replica, of, is_archive: false, is_member };
         self.copy(settings, components, purpose, progress)
     }
 
@@ -217,8 +231,15 @@ impl OpenOptions {
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
         let never_evict = |config: &[u8]| self.never_evict.prefixes(config);
-        let (core, _) =
-            open::open(settings, components, purpose, self.tier.as_ref(), &never_evict, progress)?;
+        let limits_of = |_: &[u8]| (settings.clone(), Scope::default());
+        let (core, _) = open::open(
+            settings.clone(),
+            components,
+            purpose,
+            self.tier.as_ref(),
+            (&never_evict, &limits_of),
+            progress,
+        )?;
         self.check_fit(&core)?;
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);

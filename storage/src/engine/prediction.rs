@@ -59,7 +59,7 @@ impl Engine {
     /// also starts and adjusts the sampling, and may visit every entry for that. `None` without a limit, or if the policy never evicts.
     pub fn predict(&self) -> Option<Prediction> {
         let core = &self.core;
-        let (max_bytes, max_items) = (core.index.budget().max_bytes(), core.settings.max_items);
+        let (max_bytes, max_items) = (core.index.budget().max_bytes(), core.index.budget().max_items());
         if max_bytes.or(max_items).is_none() || core.eviction() == Eviction::NoEviction {
             self.end_prediction();
             return None;

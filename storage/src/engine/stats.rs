@@ -122,7 +122,7 @@ impl Core {
             items: used.items,
             bytes: used.bytes,
             tombstone_bytes: used.tombstone_bytes,
-            max_items: self.settings.max_items,
+            max_items: self.index.budget().max_items(),
             max_bytes: self.index.budget().max_bytes(),
             hits: count(&self.counters.hits),
             misses: count(&self.counters.misses),

@@ -43,7 +43,8 @@ pub(crate) struct Budget {
     items: AtomicU64,
     bytes: AtomicU64,
     tombstone_bytes: AtomicU64,
-    max_items: Option<u64>,
+    /// The concurrency tests never change it.
+    max_items: std::sync::atomic::AtomicU64,
     /// Can be changed while writes continue.
     max_bytes: AtomicU64,
     /// The coarse time of [`super::idle`], in seconds. The concurrency tests never advance it.
@@ -96,7 +97,7 @@ impl Budget {
             bytes: AtomicU64::new(0),
             tombstone_bytes: AtomicU64::new(0),
             seconds: 0.into(),
-            max_items,
+            max_items: max_items.unwrap_or(NO_LIMIT).into(),
             max_bytes: AtomicU64::new(max_bytes.unwrap_or(NO_LIMIT)),
             lowest: [u64::MAX; 2].map(AtomicU64::new),
             oversize: 0.into(),
@@ -125,7 +126,7 @@ impl Budget {
     /// Whether a limit is exceeded once `extra_bytes` and `extra_items` are added.
     pub(crate) fn over(&self, extra_bytes: u64, extra_items: u64) -> bool {
         let items = self.items.load(Ordering::Relaxed);
-        exceeds(items, extra_items, self.max_items) || self.over_bytes(extra_bytes)
+        exceeds(items, extra_items, self.max_items()) || self.over_bytes(extra_bytes)
     }
 
     /// Whether a limit is exceeded once `extra_bytes` and `extra_items` are added, if the limit of bytes were higher by `slack`.
@@ -133,7 +134,7 @@ impl Budget {
     pub(crate) fn over_by(&self, extra_bytes: u64, extra_items: u64, slack: u64) -> bool {
         let over_bytes =
             |max: u64| exceeds(self.used().counted(max), extra_bytes, Some(max.saturating_add(slack)));
-        exceeds(self.items.load(Ordering::Relaxed), extra_items, self.max_items)
+        exceeds(self.items.load(Ordering::Relaxed), extra_items, self.max_items())
             || extra_bytes > 0 && self.max_bytes().is_some_and(over_bytes)
     }
 
@@ -153,7 +154,7 @@ impl Budget {
         };
         let (used, [bytes, items]) = (self.used(), &self.lowest);
         is_left(used.live_bytes(), self.max_bytes(), bytes, RESERVE_BYTES_MIN)
-            && is_left(used.items, self.max_items, items, RESERVE_ITEMS_MIN)
+            && is_left(used.items, self.max_items(), items, RESERVE_ITEMS_MIN)
     }
 
     /// As [`has_reserve`](Self::has_reserve), for a consumer that needs it. From now on it begins no higher than the present data.
@@ -176,7 +177,7 @@ impl Budget {
     /// their average size.
     pub(crate) fn excess(&self) -> u64 {
         let used = self.used();
-        let by_items = self.max_items.map_or(0, |max| {
+        let by_items = self.max_items().map_or(0, |max| {
             used.items.saturating_sub(max).saturating_mul(used.live_bytes()) / used.items.max(1)
         });
         let by_bytes = self.max_bytes().map_or(0, |max| used.counted(max).saturating_sub(max));
@@ -199,19 +200,19 @@ impl Budget {
     /// As [`over`](Self::over), but without any tombstones. If true, a sync does not make enough room.
     pub(crate) fn over_without_tombstones(&self, extra_bytes: u64, extra_items: u64) -> bool {
         let used = self.used();
-        exceeds(used.items, extra_items, self.max_items)
+        exceeds(used.items, extra_items, self.max_items())
             || exceeds(used.live_bytes(), extra_bytes, self.max_bytes())
     }
 
     /// Whether this much would fit into an empty cache.
     pub(crate) fn holds(&self, bytes: u64, items: u64) -> bool {
-        !exceeds(0, items, self.max_items) && !exceeds(0, bytes, self.max_bytes())
+        !exceeds(0, items, self.max_items()) && !exceeds(0, bytes, self.max_bytes())
     }
 
     /// The limits, for messages.
     pub(crate) fn limits(&self) -> String {
         let named = |name: &str, max: Option<u64>| max.map(|max| format!("{name}={max}"));
-        let limits = [named("max_bytes", self.max_bytes()), named("max_items", self.max_items)];
+        let limits = [named("max_bytes", self.max_bytes()), named("max_items", self.max_items())];
         limits.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
 
@@ -220,6 +221,18 @@ impl Budget {
         if max < self.max_bytes.swap(max, Ordering::Relaxed) {
             self.lowest[0].store(u64::MAX, Ordering::Relaxed);
         }
+    }
+
+    /// Changes the limit of items. The caller must then evict down to it.
+    pub(crate) fn set_max_items(&self, max: u64) {
+        if max < self.max_items.swap(max, Ordering::Relaxed) {
+            self.lowest[1].store(u64::MAX, Ordering::Relaxed);
+        }
+    }
+
+    /// The limit of items, if there is one.
+    pub(crate) fn max_items(&self) -> Option<u64> {
+        Some(self.max_items.load(Ordering::Relaxed)).filter(|max| *max != NO_LIMIT)
     }
 
     /// The current usage.

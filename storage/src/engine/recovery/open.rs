@@ -44,7 +44,7 @@ use crate::{
         payload::Limit,
     },
     halt::Halt,
-    index::{Index, prefixes::Prefixes},
+    index::{Index, prefixes::Prefixes, stripe_count},
     lock::{self, lock},
     lsn::Lsn,
     manifest::ManifestStore,
@@ -74,29 +74,32 @@ pub(crate) struct Purpose {
     pub is_archive: bool,
     /// It is in a replica set, whose memory limit may be above that of the settings.
     pub is_member: bool,
-    /// Which entries may be evicted.
-    pub scope: Scope,
 }
+
+/// Returns the settings and the scope of eviction for a configuration of the data set.
+pub(crate) type LimitsOf<'a> = &'a dyn Fn(&[u8]) -> (Settings, Scope);
 
 /// Opens the directory and recovers its content in the role of a replica: writes no frame, and changes nothing
 /// after a clean stop. Also returns the first LSN for a primary: see [`Core::begin_run`].
 ///
-/// `never_evict` gets the configuration of the snapshot, and returns the prefixes that are protected during the load.
+/// `never_evict` gets the configuration of the snapshot, and returns the prefixes that are protected during the load. `limits_of`
+/// returns the limits and the policy for a configuration. Those of the snapshot apply during the load, and the last ones replace
+/// them if all data has fitted.
 pub(crate) fn open(
     settings: Settings,
     components: Components,
     purpose: Purpose,
     tier: Option<&TierSettings>,
-    never_evict: &dyn Fn(&[u8]) -> Prefixes,
+    (never_evict, limits_of): (&dyn Fn(&[u8]) -> Prefixes, LimitsOf<'_>),
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
-    let Purpose { role, of, is_archive, is_member, scope } = purpose;
+    let Purpose { role, of, is_archive, is_member } = purpose;
     settings.validate()?;
     check_policy(settings.eviction, components.policy.is_some())?;
     let Components { vfs, clock, seed, background, policy } = components;
     let mut random = Random::from_seed(seed);
     let begun = clock.monotonic();
-    let data_dir = &settings.data_dir;
+    let data_dir = &settings.data_dir.clone();
     let lock = lock_directory(&*vfs, data_dir)?;
     let (mut store, created, mut warnings) = load_or_create(&vfs, data_dir, of, &mut random)?;
     if is_archive {
@@ -116,11 +119,18 @@ pub(crate) fn open(
     let cores = crate::engine::maintenance::threads::cores();
     let halt = Halt::default();
     let tier = tier.map(|tier| Tier::open(tier.clone(), &vfs, &clock, &halt, !manual)).transpose()?;
+    let snapshot_config = store.current().snapshot.as_ref().map_or(&[][..], |meta| &meta.config.bytes[..]);
+    let checked_limits = |config: &[u8], has_custom| {
+        let (settings, scope) = limits_of(config);
+        settings
+            .validate()
+            .and_then(|()| check_policy(settings.eviction, has_custom))
+            .map(|()| (settings, scope))
+    };
+    let (mut settings, mut scope) = checked_limits(snapshot_config, policy.is_some())?;
     let index = Index::with_tier(&settings, &hash_key(store.current()), cores, policy, halt, tier);
     index.set_scope(scope, role == Role::Primary);
-    index.set_never_evict(&never_evict(
-        store.current().snapshot.as_ref().map_or(&[][..], |meta| &meta.config.bytes[..]),
-    ));
+    index.set_never_evict(&never_evict(snapshot_config));
     let recovery = Recovery {
         vfs: &*vfs,
         clock: &*clock,
@@ -138,6 +148,16 @@ pub(crate) fn open(
         found.rewrite_tail(&*vfs, data_dir)
     })?;
     let Recovered { found, snapshot, config: dataset_config, mut report } = recovered;
+    let (last, last_scope) = checked_limits(&dataset_config.bytes, index.has_custom())?;
+    let has_fitted = report.evicted == 0 && index.budget().excess() == 0;
+    if has_fitted && stripe_count(&last, cores) == index.stripe_count() {
+        if last != settings {
+            index.budget().set_max_bytes(last.max_bytes.unwrap_or(u64::MAX));
+            index.budget().set_max_items(last.max_items.unwrap_or(u64::MAX));
+            index.set_eviction(last.eviction);
+        }
+        (settings, scope) = (last, last_scope);
+    }
     index.set_scope(scope, false);
     if let Some((tier, budget)) = index.tier() {
         index.check_resident_limit(tier.settings.max_resident)?;

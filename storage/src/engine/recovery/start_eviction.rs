@@ -139,7 +139,9 @@ impl<'a> StartEviction<'a> {
             )));
         }
         let excess = self.index.budget().excess();
-        if excess <= self.tolerance {
+        // A replica that was opened without a limit holds whatever its primary holds.
+        let is_unlimited = self.role == Role::Replica && settings.max_bytes.or(settings.max_items).is_none();
+        if excess <= self.tolerance || is_unlimited {
             return Ok(None);
         }
         if self.role == Role::Replica {

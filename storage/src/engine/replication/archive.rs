@@ -74,17 +74,10 @@ impl Archive {
             segment_bytes: SEGMENT_BYTES,
             checkpoint_bytes: u64::MAX,
             max_replay_bytes: u64::MAX,
-            max_bytes: None,
             scrub_bytes_per_sec: 0,
             ..Settings::new(data_dir)
         };
-        let purpose = Purpose {
-            role: Role::Replica,
-            of,
-            is_archive: true,
-            is_member: false,
-            scope: Default::default(),
-        };
+        let purpose = Purpose { role: Role::Replica, of, is_archive: true, is_member: false };
         OpenOptions::default().copy(settings, components, purpose, &|_| {}).map(Archive)
     }
 
