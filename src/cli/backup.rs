@@ -68,9 +68,6 @@ Exit codes:
   0 done   2 wrong usage   5 the backup does not cover that moment, or input or output has failed   6 damage found
 ";
 
-const ADD_FLAGS: &str =
-    "add the --max-memory and --eviction of the original server, because a backup holds no flags\n";
-
 /// What to copy, and where to.
 #[derive(Debug, Args)]
 pub(super) struct BackupFlags {
@@ -218,7 +215,7 @@ pub(super) fn restore(flags: RestoreFlags) -> Result<ExitCode, Failed> {
     let Some((first, others)) = sets.split_first() else {
         let of = if at == UnixMillis::default() { String::new() } else { format!(" of {}", time(at)) };
         return print(Ok(format!(
-            "restored in {took}: the state after lsn {}{of}\nstart it with: {program} --data-dir {}\n{ADD_FLAGS}\
+            "restored in {took}: the state after lsn {}{of}\nstart it with: {program} --data-dir {}\n\
              if this is one set of a cluster, it starts detached; to replace a lost one, run `cluster attach` first\n",
             position.lsn,
             to.display()
@@ -230,7 +227,7 @@ pub(super) fn restore(flags: RestoreFlags) -> Result<ExitCode, Failed> {
     others.iter().for_each(|dir| {
         text += &format!("  {program} --data-dir {} --join URL-OF-THE-FIRST-SET\n", dir.display())
     });
-    print(Ok(text + ADD_FLAGS))
+    print(Ok(text))
 }
 
 fn since(instant: Duration) -> Duration {

@@ -1,5 +1,6 @@
 //! What the real binary reports about its memory, compared with what it has.
 
+mod limits;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod mappings;
 mod starts;

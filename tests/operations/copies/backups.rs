@@ -96,11 +96,12 @@ fn a_backup_whose_source_is_killed_fails_and_succeeds_when_run_again() {
     }
 }
 
-/// Regression: the restored server had the default policy, evicted most keys, and only warned.
+/// Regression: the restored server had the default policy, evicted most keys, and only warned. Data of format version 1 has no
+/// stored policy, like that of an earlier release.
 #[test]
 fn restored_data_that_exceeds_the_limit_is_evicted_only_with_an_explicit_policy() {
     const TOO_LOW: &str = "--max-memory=128KiB";
-    let original = Node::start(&["--eviction=noeviction"]);
+    let original = Node::start(&["--eviction=noeviction", "--format-version=1"]);
     let (book, site) = (fill(&original, "key"), &original.site);
     original.run("backup shop").is(0, &[]);
     let restore = |node: &Node| {
@@ -132,7 +133,7 @@ fn a_full_cache_is_restored_with_its_own_limit() {
     writer.finish();
     for (flag, to) in [("", "shop"), ("--file ", "shop.ekb")] {
         node.run(&format!("backup {flag}{to}")).is(0, &[]);
-        node.site.run(&format!("restore {to} --to from-{to}")).is(0, &["--eviction"]);
+        node.site.run(&format!("restore {to} --to from-{to}")).is(0, &[]);
         assert_eq!(node.site.start(format!("from-{to}"), &flags).versions(), node.versions());
     }
 }
