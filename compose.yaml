@@ -1,4 +1,4 @@
-# `docker compose up` starts a server and a replica that follows it. Both serve HTTP and the Redis protocol:
+# `docker compose up` starts a server and a read replica that follows it. Both serve HTTP and the Redis protocol:
 #
 #   server    localhost:8080 and localhost:6379
 #   replica   localhost:8090 and localhost:6390
@@ -34,9 +34,11 @@ x-environment: &environment
   # ports below are published on 127.0.0.1. Before you publish them elsewhere, replace this line by an
   # EMBERKEEP_ADMIN_KEY.
   EMBERKEEP_INSECURE_NO_AUTH: "true"
-  # Nodes prove this to each other. Choose your own together with the admin key.
+  # Nodes prove this to each other. A server that requires keys or a password refuses this default, so choose your own then.
   EMBERKEEP_PEER_KEY: ${EMBERKEEP_PEER_KEY:-known-to-everyone}
+  # The nodes share one machine, so none may take its default share of the memory. A full node refuses writes.
   EMBERKEEP_MAX_MEMORY: ${EMBERKEEP_MAX_MEMORY:-1GiB}
+  EMBERKEEP_EVICTION: ${EMBERKEEP_EVICTION:-noeviction}
 
 x-first-set: &first-set
   <<: *environment

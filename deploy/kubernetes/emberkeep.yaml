@@ -54,9 +54,7 @@ spec:
             - name: EMBERKEEP_ADMIN_KEY
               valueFrom:
                 secretKeyRef: { name: emberkeep, key: admin-key }
-            # A share of the limit below. The rest is for connections and snapshots.
-            - { name: EMBERKEEP_MAX_MEMORY, value: "70%" }
-            # Scripts, on each thread, and unread replies must fit into that rest too.
+            # The data takes up to 60 % of the memory limit below. Scripts, on each thread, and unread replies must fit into the rest.
             - { name: EMBERKEEP_RESP_THREADS, value: "2" }
             - { name: EMBERKEEP_SCRIPT_MEMORY, value: 32MiB }
             - { name: EMBERKEEP_MAX_UNREAD, value: 64MiB }

@@ -132,9 +132,7 @@ spec:
                 secretKeyRef: { name: emberkeep-set, key: second-peer-key, optional: true }
             # For the tools in `kubectl exec`: the image has no shell that could set it.
             - { name: EMBERKEEP_KEY, value: $(EMBERKEEP_ADMIN_KEY) }
-            # A share of the limit below. The rest is for connections and snapshots.
-            - { name: EMBERKEEP_MAX_MEMORY, value: "70%" }
-            # Scripts, on each thread, and unread replies must fit into that rest too.
+            # The data takes up to 60 % of the memory limit below. Scripts, on each thread, and unread replies must fit into the rest.
             - { name: EMBERKEEP_RESP_THREADS, value: "2" }
             - { name: EMBERKEEP_SCRIPT_MEMORY, value: 32MiB }
             - { name: EMBERKEEP_MAX_UNREAD, value: 64MiB }
