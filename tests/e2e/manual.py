@@ -190,7 +190,7 @@ def replica_set() -> list[str]:
     begin("set")
     nodes = block("replication", "Form a replica set")
     run(nodes)
-    run(["emberkeep cluster transfer node2", *block("production", "Settings of the set")])
+    run(["emberkeep cluster transfer node2", *block("memory", "The limit and the policy")])
     until(lambda: json.loads(ask(8082, "/v1/config") or "")["max_bytes"] == 2 << 30, "the new limit")
     write(8080, "set")
     run(["emberkeep cluster transfer node1"])

@@ -14,7 +14,7 @@ fn the_settings_in_force_are_told() {
     let config = server.get("/v1/config").is(200).json();
     let expected = serde_json::json!({
         "eviction": "s3fifo", "eviction_at_start": "s3fifo", "eviction_scope": "standard", "never_evict": [],
-        "max_bytes": 1 << 30, "max_items": 100, "rate_limit": null, "fsync": "always",
+        "max_bytes": null, "max_items": 100, "rate_limit": null, "fsync": "always",
         "fsync_interval_ms": null, "max_key_bytes": 1024, "max_value_bytes": 256 << 10,
         "min_write_level": null,
     });

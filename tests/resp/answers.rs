@@ -382,7 +382,7 @@ fn info_has_the_fields_that_clients_look_at() {
         "loading:0",
         "aof_enabled:1",
         "emberkeep_durability:always",
-        "maxmemory_policy:allkeys-lfu",
+        "maxmemory_policy:noeviction",
         "role:master",
         "cluster_enabled:0",
         "db0:keys=1,expires=",
