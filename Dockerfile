@@ -11,10 +11,11 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     cargo build --release --locked && deploy/image-root target/release/emberkeep /image && mkdir /data
 
 # This variant replaces the official Redis image, so it has a shell, redis-cli, and the same user and directory.
+# The group of /data lets root write there without capabilities.
 FROM debian:bookworm-slim AS redis
 RUN groupadd --system --gid 999 redis && useradd --system --gid redis --uid 999 --home-dir /data redis && \
     apt-get update && apt-get install --yes --no-install-recommends redis-tools ca-certificates && rm -rf /var/lib/apt/lists/* && \
-    install -d -o redis -g redis /data && \
+    install -d -m 775 -o redis -g root /data && \
     ln -s redis-server /usr/local/bin/valkey-server && ln -s /usr/bin/redis-cli /usr/local/bin/valkey-cli
 COPY --from=build /image/emberkeep /usr/local/bin/
 COPY --from=build /image/usr/share/doc /usr/share/doc
