@@ -47,6 +47,7 @@ files! {
     "charts.js" SCRIPT;
     "load.js" SCRIPT;
     "sizing.js" SCRIPT;
+    "dialog.js" SCRIPT;
     "keys.js" SCRIPT;
     "search.js" SCRIPT;
     "value.js" SCRIPT;

@@ -3,6 +3,7 @@
 // A change is sent with the version that was shown (`If-Match`), so it cannot silently overwrite the change of another client.
 
 import { LONG_MS, now, read, send } from './api.js';
+import { ask, dismiss } from './dialog.js';
 import { at, fill, make, say, sayOrHide } from './page.js';
 import { Search, queryOf } from './search.js';
 import { bytes, count, moment, span } from './units.js';
@@ -16,8 +17,13 @@ let listed = { search: null, keys: [] };
 let itemsBefore = null;
 /** The prefix that the API key is limited to. */
 let allowed = '';
-/** The open key: `key` or `key64`, `version`, `type`, `bytes`, `isWhole`, `isText`, and a collection's `page` and next `cursor`. */
+/**
+ * The open key: `key` or `key64`, `version`, `type`, `expiresAt`, `bytes`, `isWhole`, `isText`, and a collection's `page` and next
+ * `cursor`. `storedText` is the content of the editor without a draft. After a refused save, `conflict` has the server's `version`.
+ */
 let entry = null;
+/** The key, with its `draft`, that was being edited when the server refused the API key. */
+let suspended = null;
 
 /**
  * Lists the keys when the page is opened, when the first key appears, and when the limits of the API key change. `items`: number
@@ -35,27 +41,62 @@ export function showItems({ items, databases }, isPart, prefix) {
     if (!databases[choice.selectedIndex].items) choice.value = databases.find(({ items }) => items)?.db ?? choice.value;
     beginSearch();
   }
-  if (itemsBefore === null) followLink();
+  if (suspended) loadKey(suspended);
+  else if (itemsBefore === null) followLink();
+  suspended = null;
   itemsBefore = items;
+  if (entry?.bytes) showExpiry();
 }
+
+/** Removes all that was read with an API key, because the next one may permit less. A draft returns if that one can read its key. */
+export function forgetKeys() {
+  if (hasDraft()) suspended = { ...entry, draft: at('entry-text').value };
+  closeEntry();
+  [listed, itemsBefore, allowed] = [{ search: null, keys: [] }, null, null];
+  fill(at('found').tBodies[0], []);
+  sayOrHide(at('gone'), '');
+}
+
+/** Every change of the open key passes here, so that neither the value nor a question of the last one stays. */
+function setEntry(next) {
+  entry = next;
+  dismiss();
+  at('entry-text').value = at('entry-shown').textContent = '';
+}
+
+function closeEntry() {
+  setEntry(null);
+  at('entry').hidden = true;
+  at('no-entry').hidden = false;
+}
+
+const hasDraft = () => entry?.storedText != null && at('entry-text').value !== entry.storedText;
+
+/** Whether the open key may be closed. Asks if that loses a draft. */
+const mayLeave = () => !hasDraft() || ask({
+  title: `Discard your changes to ${fullName(entry)}?`, text: 'They are not saved.', yes: 'Discard', no: 'Keep editing',
+});
+
+addEventListener('beforeunload', event => hasDraft() && event.preventDefault());
 
 /** The key is in the fragment, which browsers send to no server. */
 const linkTo = key => `#${queryOf({ db: key.db, key: key.key, key64: key.key64 })}`;
 
 /** Opens the key that the address of the page names. */
-function followLink() {
+async function followLink() {
   const { db = '0', key, key64: encoded } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
   if (!key && !encoded) return;
+  if (!(await mayLeave())) return entry && history.replaceState(null, '', linkTo(entry));
   if (!key && !/^([\w-]{4})*([\w-]{2,3})?$/.test(encoded)) return openBrokenLink();
   if (at('database').value !== db && [...at('database').options].some(({ value }) => value === db)) {
     at('database').value = db;
     beginSearch();
   }
-  openKey(key ? { key, db } : { key64: encoded, db });
+  loadKey(key ? { key, db } : { key64: encoded, db });
 }
 
 function openBrokenLink() {
-  entry = null;
+  setEntry(null);
   showTitle('This link is broken');
   showGone('Its key64 is not base64url.');
 }
@@ -76,11 +117,14 @@ at('find').addEventListener('submit', event => {
 });
 at('find').addEventListener('change', ({ target }) => target.matches('select') && beginSearch());
 // An open key would pass for the one of the same name in the new database.
-at('database').addEventListener('change', () => {
-  entry = null;
-  history.replaceState(null, '', '#keys');
-  at('entry').hidden = true;
-  at('no-entry').hidden = false;
+at('database').addEventListener('change', async () => {
+  if (await mayLeave()) {
+    closeEntry();
+    history.replaceState(null, '', '#keys');
+  } else if (entry) {
+    at('database').value = entry.db ?? '0';
+    beginSearch();
+  }
 });
 at('first').addEventListener('click', beginSearch);
 at('more').addEventListener('click', () => find(listed.search));
@@ -109,6 +153,7 @@ at('why').addEventListener('click', async () => {
   if (!key) return at('prefix').focus();
   sayOrHide(at('gone'), 'Searching the log …');
   const { explanation } = await explain({ key, db: at('database').value });
+  if (at('gone').hidden) return;
   say(at('gone'), explanation);
   at('gone').focus();
 });
@@ -144,9 +189,14 @@ const path = (key, more = {}, route = 'keys64') => `v1/${route}/${key64(key)}?${
 /** What happened to a key. If it is gone, the server searches its log, which can take a while. */
 const explain = key => read(path(key, {}, 'explain64'), LONG_MS).catch(error => ({ explanation: error.message }));
 
-/** Opens a key, given as `key` or `key64`. `cursor`: at this page of its collection. */
-export async function openKey({ key, key64: encoded, db }, cursor = null) {
-  entry = { key, key64: encoded, db };
+/** Opens a key, given as `key` or `key64`, unless the user keeps a draft. */
+export async function openKey(key) {
+  if (await mayLeave()) await loadKey(key);
+}
+
+/** `cursor`: at this page of its collection. A `draft` of that `version` replaces the text. */
+async function loadKey({ key, key64: encoded, db, draft, version }, cursor = null) {
+  setEntry({ key, key64: encoded, db });
   const opened = entry;
   showList();
   history.replaceState(null, '', (at('entry-link').href = linkTo(entry)));
@@ -160,13 +210,26 @@ export async function openKey({ key, key64: encoded, db }, cursor = null) {
     if (!cursor && collectionType(reply.headers.get('content-type')) === 'stream') reply = await page('newest');
     const value = await begin(reply);
     if (opened !== entry) return;
-    const expiresAt = [...reply.headers].find(([name]) => name.endsWith('-expires-at'))?.[1];
     Object.assign(entry, value, { version: reply.headers.get('etag'), type: reply.headers.get('content-type') });
     entry.cursor = /cursor=([^&>]+)/.exec(reply.headers.get('link'))?.[1];
-    showEntry(expiresAt ? Number(expiresAt) : null);
+    entry.expiresAt = deadlineOf(reply);
+    showEntry();
+    if (draft != null && !whyFixed('text')) resumeDraft(draft, version);
   } catch (error) {
     if (opened === entry) showGone(error instanceof DOMException ? `The value did not arrive within ${span(LONG_MS)}.` : error.message);
   }
+}
+
+function deadlineOf(reply) {
+  const instant = [...reply.headers].find(([name]) => name.endsWith('-expires-at'))?.[1];
+  return instant ? Number(instant) : null;
+}
+
+/** The draft keeps the version that it was made from, so a change in the meantime is a conflict. */
+function resumeDraft(draft, version) {
+  at('entry-text').value = draft;
+  showVersion(version);
+  [...views()].find(choice => choice.value === 'text').click();
 }
 
 function showTitle(title) {
@@ -178,7 +241,7 @@ function showTitle(title) {
   at('entry-title').focus();
 }
 
-at('entry-more').addEventListener('click', () => openKey(entry, entry.cursor));
+at('entry-more').addEventListener('click', () => loadKey(entry, entry.cursor));
 
 /** Reads a value up to the limit: a very large one would block the browser. */
 async function begin(reply) {
@@ -204,7 +267,7 @@ function showGone(why) {
   sayOrHide(at('entry-said'), why);
 }
 
-function showEntry(expiresAt) {
+function showEntry() {
   const text = textOf(entry.bytes, entry.isWhole);
   entry.isText = text !== null;
   at('entry-body').hidden = false;
@@ -218,9 +281,10 @@ function showEntry(expiresAt) {
   const groups = page?.groups ?? [];
   fill(at('groups').tBodies[0], groups.map(({ name, consumers, pending, lag }) => [name, ...[consumers, pending, lag].map(count)]));
   at('groups').hidden = !groups.length;
-  say(at('entry-expires'), expiresAt === null ? 'never' : `${expires(expiresAt)}, at ${moment(expiresAt)}`);
+  showExpiry();
   showVersion(entry.version);
   at('entry-text').value = page?.elements.map(element => elementLine(element, moment)).join('\n') ?? text ?? '';
+  entry.storedText = at('entry-text').value;
   const isJson = text !== null && /^\s*[{[]/.test(text) && prettyJson(text) !== null;
   for (const choice of views()) {
     choice.disabled = choice.value === 'text' ? text === null : choice.value === 'json' && !isJson;
@@ -232,7 +296,14 @@ function showEntry(expiresAt) {
 function showVersion(version) {
   entry.version = version;
   say(at('entry-version'), version?.match(/\d+/)?.[0] ?? 'none');
-  say(at('save'), 'Save');
+  entry.conflict = null;
+  at('overwrite').hidden = true;
+}
+
+function showExpiry() {
+  const { expiresAt } = entry;
+  const left = expiresAt > now() ? `${expires(expiresAt)},` : 'expired';
+  say(at('entry-expires'), expiresAt === null ? 'never' : `${left} at ${moment(expiresAt)}`);
 }
 
 const views = () => document.querySelectorAll('input[name=view]');
@@ -248,6 +319,7 @@ function showView() {
   const obstacle = whyFixed(view);
   text.readOnly = Boolean(obstacle);
   at('save').hidden = Boolean(obstacle);
+  at('overwrite').hidden = Boolean(obstacle) || !entry.conflict;
   say(at('entry-hint'), leftOut(view) + obstacle);
 }
 
@@ -281,53 +353,84 @@ function failure(done, { status, message }) {
   return isRefused ? `Not ${done}: ${message}` : `It may or may not have been ${done}, so open the key again: ${message}`;
 }
 
-at('save').addEventListener('click', () => whileBusy(async () => {
-  const saved = entry;
+const SAVED = 'Saved.';
+
+at('entry-text').addEventListener('input', () => at('entry-said').textContent === SAVED && sayOrHide(at('entry-said'), ''));
+at('save').addEventListener('click', () => save(entry, { 'If-Match': entry.version }, { keepttl: true }));
+
+/** Stores the text of the editor, if the `condition` holds. `lifetime` has the parameters for its TTL. */
+const save = (saved, condition, lifetime) => whileBusy(async () => {
   const text = at('entry-text').value;
-  const condition = entry.version ? { 'If-Match': entry.version } : { 'If-None-Match': '*' };
-  const headers = { 'Content-Type': entry.type, ...condition };
+  const headers = { 'Content-Type': saved.type, ...condition };
   try {
-    const reply = await send(path(entry, { keepttl: true }), { method: 'PUT', body: text, headers, limit: LONG_MS });
+    const reply = await send(path(saved, lifetime), { method: 'PUT', body: text, headers, limit: LONG_MS });
     if (saved !== entry) return;
-    entry.bytes = new TextEncoder().encode(text);
+    Object.assign(entry, { storedText: text, bytes: new TextEncoder().encode(text), expiresAt: deadlineOf(reply) });
     say(at('entry-size'), bytes(entry.bytes.length));
-    listed.keys.filter(isOpen).forEach(key => (key.bytes = entry.bytes.length));
+    listed.keys.filter(isOpen).forEach(key => Object.assign(key, { bytes: entry.bytes.length, expires_at: entry.expiresAt }));
     showList();
     showVersion(reply.headers.get('etag'));
-    report(saved, 'Saved.');
+    showExpiry();
+    report(saved, hasDraft() ? 'Saved, except for what you have typed since.' : SAVED);
   } catch (error) {
-    if (error.status !== 412 || saved !== entry) return report(saved, failure('saved', error));
-    showVersion(error.version);
-    say(at('save'), 'Overwrite');
-    const what = error.version ? 'changed' : 'removed';
-    report(saved, `Not saved: another client has ${what} this key. Open it again to see the change, or overwrite it.`);
+    if (error.status !== 412) return report(saved, failure('saved', error));
+    const conflict = await conflictOf(saved, error);
+    if (saved !== entry) return;
+    entry.conflict = conflict;
+    say(at('overwrite'), conflict.version ? 'Overwrite' : 'Create again');
+    showView();
+    showExpiry();
+    const advice = conflict.version ? 'Overwrite it, or copy your text and open the key again to see the change.' : 'You can create it again.';
+    report(saved, `Not saved: ${conflict.what}. ${advice}`);
   }
-}));
-
-at('delete').addEventListener('click', () => {
-  say(at('sure-title'), `Delete ${fullName(entry)}?`);
-  say(at('sure-text'), 'It cannot be brought back.');
-  at('sure').showModal();
 });
-at('sure-no').addEventListener('click', () => at('sure').close());
-at('sure-yes').addEventListener('click', () => whileBusy(async () => {
-  at('sure').close();
-  const deleted = entry;
+
+/** Why the server no longer has the version of `key` that was shown. `version` is its present one, or null if it is gone. */
+async function conflictOf(key, { version }) {
+  if (version) return { version, what: 'another client has changed this key' };
+  const { state } = await explain(key);
+  const causes = { expired: 'this key has expired', evicted: 'this key was evicted', deleted: 'another client has deleted this key' };
+  return { version, hasExpired: state === 'expired', what: causes[state] ?? 'this key is gone' };
+}
+
+at('overwrite').addEventListener('click', async () => {
+  const [key, { version, hasExpired }] = [entry, entry.conflict];
+  if (version) {
+    const text = 'The value of the other client is lost. The key keeps the TTL that it has now.';
+    const question = { title: `Overwrite ${fullName(key)}?`, text, yes: 'Overwrite', no: 'Keep it' };
+    if (await ask(question)) save(key, { 'If-Match': version }, { keepttl: true });
+  } else {
+    const deadline = !hasExpired && key.expiresAt > now() ? key.expiresAt : null;
+    const text = deadline ? `The new key expires at ${moment(deadline)}, as the old one would have.` : 'The new key will never expire.';
+    const question = { title: `Create ${fullName(key)} again?`, text, yes: 'Create', no: 'Cancel' };
+    if (await ask(question)) save(key, { 'If-None-Match': '*' }, { expires_at: deadline });
+  }
+});
+
+at('delete').addEventListener('click', async () => {
+  const key = entry;
+  const question = { title: `Delete ${fullName(key)}?`, text: 'It cannot be brought back.', yes: 'Delete', no: 'Keep it' };
+  if (await ask(question)) remove(key);
+});
+
+const remove = deleted => whileBusy(async () => {
   try {
     await send(path(deleted), { method: 'DELETE', headers: { 'If-Match': deleted.version }, limit: LONG_MS });
     listed.keys = listed.keys.filter(key => path(key) !== path(deleted));
-    showList();
+    if (listed.search) showList();
+    deleted.storedText = null;
     if (deleted === entry) at('entry-body').hidden = true;
     report(deleted, 'Deleted.');
   } catch (error) {
-    const conflict = 'Not deleted: another client has changed this key. Open it again.';
-    report(deleted, error.status === 412 ? conflict : failure('deleted', error));
+    if (error.status !== 412) return report(deleted, failure('deleted', error));
+    const { version, what } = await conflictOf(deleted, error);
+    report(deleted, `Not deleted: ${what}.${version ? ' Open it again.' : ''}`);
   }
-}));
+});
 
 /** Disables the buttons during a change, so that a second click does not repeat it. */
 async function whileBusy(change) {
-  const buttons = [at('save'), at('delete'), at('sure-yes')];
+  const buttons = [at('save'), at('overwrite'), at('delete')];
   buttons.forEach(button => (button.disabled = true));
   await change();
   buttons.forEach(button => (button.disabled = false));

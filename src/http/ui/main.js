@@ -2,7 +2,7 @@
 
 import { Refused, Silent, hasSecret, read, setSecret } from './api.js';
 import { showHistory } from './charts.js';
-import { showItems } from './keys.js';
+import { forgetKeys, showItems } from './keys.js';
 import { showHot, showSlow, showTier } from './load.js';
 import { showNodes, showScope } from './nodes.js';
 import { at, keepingPlace, say } from './page.js';
@@ -129,6 +129,7 @@ function showFailure(error) {
 
 function askForKey() {
   isLocked = true;
+  forgetKeys();
   const wrong = 'It does not accept this key. A password of --requirepass works only on the Redis port. ' +
     'Start the server with --admin-key-file and enter the key in that file, or ask its operator for an API key.';
   const next = hasSecret() ? wrong : 'Enter the key of --admin-key-file, or an API key. The role read is enough to look around.';
