@@ -124,9 +124,19 @@ fn the_port_can_be_off_and_a_taken_one_that_was_asked_for_is_an_error() {
     assert!(!said.contains("--port"), "{said}");
 }
 
-/// If the port was not set explicitly, HTTP is served all the same, and the message says what to do.
+/// Regression: beside a Redis the server became ready, while its clients wrote to Redis.
 #[test]
-fn a_taken_default_port_does_not_stop_http() {
+fn a_taken_default_port_stops_a_startup_without_port_flags() {
+    // HTTP takes its default port too, so the server gets an address that no other test uses.
+    let (mut node, address) = (Node::new(&[]), format!("127.63.79.{}", std::process::id() % 250 + 1));
+    let _taken = std::net::TcpListener::bind((address.as_str(), 6379));
+    node.spawn_by(&mut node.site.tool(&format!("--data-dir data --bind {address}")));
+    node.end().is(3, &[&format!("cannot listen on {address}:6379"), "--resp-port off"]);
+}
+
+/// A further server on one machine needs only `--port`. The message says what it lacks.
+#[test]
+fn a_taken_default_port_does_not_stop_http_on_a_given_port() {
     // Another program may have it already.
     let _taken = std::net::TcpListener::bind("127.0.0.1:6379");
     let mut node = Node::new(&[]);

@@ -71,8 +71,12 @@ impl Sockets {
                     refusal = Some(format!("NOT SERVED: {why}"));
                 }
                 Ok(tcp) => redis.tcp = tcp,
+                Err(error) if resp.required && mode.is_none() => {
+                    let why = format!("{}; `--resp-port off` serves only HTTP", error.detail());
+                    return Err(Error::new(Code::CannotListen, why));
+                }
                 Err(error) if resp.required => return Err(error),
-                // Usually a redis-server has the default port.
+                // Usually the first of several servers has the default port.
                 Err(error) => {
                     let what = format!(
                         "Until then redis-cli on port {} talks to the other program, not to {}",
