@@ -1,10 +1,10 @@
-//! The `dump.rdb` of a server that was started as `redis-server`. Backup scripts copy it, so each save either replaces it or logs
-//! that it is out of date.
+//! The `dump.rdb` of a server that was started as `redis-server`. Backup scripts copy it, so each save either replaces it or fails.
 //!
 //! The new file is synced under a temporary name, and then renamed. So a crash or a full disk leaves the old one.
 //!
 //! The data directory notes which file it has last loaded or written. Any other one may have data that this server lacks, such as a
-//! restored backup. Only a save that a client requests replaces it, and keeps it under a second name, as it does the file of Redis.
+//! restored backup. A startup loads it or is refused. Only a save that a client requests replaces it, and keeps it under a second
+//! name, as it does the file of Redis.
 
 #![expect(
     clippy::disallowed_methods,
@@ -33,6 +33,7 @@ use crate::{
     sync::Mutex,
 };
 
+/// The note with the identity of each known file, one on a line.
 const NOTE: &str = ".redis-dump";
 const BUFFER_LEN: usize = 256 << 10;
 /// The first property of a file ends within this many bytes.
@@ -46,6 +47,8 @@ pub(crate) struct DumpFile {
     aof: [PathBuf; 2],
     /// `None`: the file is never written.
     read_by: Option<ReadBy>,
+    /// Whether it also saves by itself without save points, unlike Redis.
+    saves_always: bool,
     /// Held while the file is written.
     writing: Mutex<()>,
     saves: Mutex<Saves>,
@@ -77,9 +80,9 @@ impl Drop for Running {
 }
 
 impl DumpFile {
-    pub fn new(path: PathBuf, aof: [PathBuf; 2], read_by: Option<ReadBy>) -> DumpFile {
+    pub fn new(path: PathBuf, aof: [PathBuf; 2], read_by: Option<ReadBy>, saves_always: bool) -> DumpFile {
         let (writing, saves, known, skips_stop) = Default::default();
-        DumpFile { path, aof, read_by, writing, saves, known, skips_stop }
+        DumpFile { path, aof, read_by, saves_always, writing, saves, known, skips_stop }
     }
 
     /// The state of the saves; `None` if the file is never written.
@@ -87,28 +90,23 @@ impl DumpFile {
         self.read_by.map(|_| *self.saves.lock())
     }
 
-    /// An identifier that changes when the file does.
-    fn identity(&self) -> Option<String> {
-        let file = self.path.metadata().ok()?;
-        Some(format!("{} {}.{}", file.len(), file.mtime(), file.mtime_nsec()))
-    }
-
     /// Notes that the data of this node includes what the present file has. If that fails, the file is only protected needlessly.
     pub fn adopt(&self, node: &Node) {
-        let identity = self.identity();
-        if !node.storage().is_memory_only()
-            && let Err(error) = node.storage().write_note(NOTE, identity.as_deref().unwrap_or_default())
-        {
+        let identity = identity(&self.path);
+        if let Err(error) = note(node, identity.as_deref().unwrap_or_default()) {
             tracing::warn!("cannot write the file exports/{NOTE}: {error}");
         }
         *self.known.lock() = identity;
     }
 
     /// Whether there is a file that this node has neither loaded nor written.
-    fn is_unknown(&self, node: &Node) -> bool {
+    pub fn is_unknown(&self, node: &Node) -> bool {
+        identity(&self.path).is_some_and(|now| !self.known(node).lines().any(|known| known == now))
+    }
+
+    fn known(&self, node: &Node) -> String {
         let known = self.known.lock().clone();
-        self.identity()
-            .is_some_and(|now| Some(now) != known.or_else(|| node.storage().read_note(NOTE).ok()?))
+        known.or_else(|| node.storage().read_note(NOTE).ok()?).unwrap_or_default()
     }
 
     /// Whether any Emberkeep has written the file.
@@ -130,43 +128,45 @@ impl DumpFile {
         Ok(memchr::memmem::find(&head, text.as_bytes()).is_some())
     }
 
-    /// Replaces the file, or warns that it stays and returns `None`. The save counts as running from this call on.
-    pub fn save(self: &Arc<Self>, node: &Arc<Node>) -> Option<impl Future<Output = Result<()>> + use<>> {
-        let Some(read_by) = self.read_by else {
-            tracing::warn!(
-                "{} is not written, so a copy of it is no backup: set `emberkeep-save-rdb yes`",
-                self.path.display()
-            );
-            return None;
-        };
+    /// Replaces the file. The save counts as running from this call on.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the file is never written.
+    pub fn save(self: &Arc<Self>, node: &Arc<Node>) -> Result<impl Future<Output = Result<()>> + use<>> {
+        let read_by = self.read_by.ok_or_else(|| {
+            Error::invalid("this server writes no dump file, because `emberkeep-save-rdb` is no")
+        })?;
         self.saves.lock().running += 1;
         let (running, node) = (Running(self.clone()), node.clone());
-        Some(run_blocking(move || running.0.write(&node, read_by)))
+        Ok(run_blocking(move || running.0.write(&node, read_by)))
     }
 
-    /// For `BGREWRITEAOF`, after which a script may copy the append-only file.
-    pub fn warn_of_aof(&self) {
-        if let Some(path) = self.aof.iter().find(|path| path.exists()) {
-            tracing::warn!("{} is never written, so a copy of its files is no backup", path.display());
-        }
+    /// Whether Redis has left an append-only file, which a backup script could take for a current one.
+    pub fn has_old_aof(&self) -> bool {
+        self.aof.iter().any(|path| path.exists())
     }
 
-    /// Saves without a request, if anything has changed. If the file is never written, warns only when one exists.
+    /// Whether it saves without a request. As in Redis, that needs save points. A node without all data has nothing to save.
+    fn saves_by_itself(&self, node: &Node) -> bool {
+        let has_save_points = node.live().checkpoint_interval().is_some();
+        self.read_by.is_some() && (self.saves_always || has_save_points && !node.is_incomplete())
+    }
+
+    /// Saves without a request, if anything has changed.
     pub async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
-        let is_due = self.saves.lock().lsn != Some(node.stats().appended)
-            && (self.read_by.is_some() || self.path.exists());
+        let is_current = self.saves.lock().lsn == Some(node.stats().appended);
+        if is_current || !self.saves_by_itself(node) {
+            return Ok(());
+        }
         // Without a log, the file is all that a restart has.
-        if is_due && self.read_by.is_some() && !node.storage().is_memory_only() && self.is_unknown(node) {
+        if !node.storage().is_memory_only() && self.is_unknown(node) {
             let why = format!(
                 "{} is not written, because this server has not loaded that file: SAVE replaces it, and keeps it under another name",
                 self.path.display()
             );
             return Err(self.fail(node, why));
         }
-        match is_due.then(|| self.save(node)).flatten() {
-            Some(save) => save.await,
-            None => Ok(()),
-        }
+        self.save(node)?.await
     }
 
     /// Saves at the interval of `save`, for as long as it is polled.
@@ -224,6 +224,9 @@ impl DumpFile {
         is_whole()?;
         out.into_inner()?.sync_all()?;
         self.keep_foreign(node)?;
+        // After a crash around the rename, the next startup must know the file that it finds.
+        let old = identity(&self.path).filter(|_| !self.is_unknown(node));
+        note(node, &Vec::from_iter(old.into_iter().chain(identity(temporary))).join("\n"))?;
         fs::rename(temporary, &self.path)?;
         self.adopt(node);
         File::open(Path::new(".").join(self.path.parent().unwrap_or(&self.path)))?.sync_all()?;
@@ -251,4 +254,14 @@ impl DumpFile {
     fn beside(&self, extension: &str) -> PathBuf {
         self.path.with_added_extension(extension)
     }
+}
+
+/// An identifier that changes when the file does, but not when it is renamed.
+fn identity(path: &Path) -> Option<String> {
+    let file = path.metadata().ok()?;
+    Some(format!("{} {}.{}", file.len(), file.mtime(), file.mtime_nsec()))
+}
+
+fn note(node: &Node, identities: &str) -> io::Result<()> {
+    if node.storage().is_memory_only() { Ok(()) } else { node.storage().write_note(NOTE, identities) }
 }

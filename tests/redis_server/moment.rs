@@ -116,7 +116,7 @@ fn sync_fails_after_flushall_and_when_the_old_values_exceed_their_limit() {
 #[test]
 fn each_save_has_each_job_once_while_the_jobs_move() {
     let site = site(&[]);
-    let (node, is_done) = (start(&site, "--emberkeep-save-rdb yes"), AtomicBool::new(false));
+    let (node, is_done) = (start(&site, ""), AtomicBool::new(false));
     fill(&node, 4);
     let mut mover = node.connect();
     let files = std::thread::scope(|scope| {

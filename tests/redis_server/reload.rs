@@ -41,7 +41,7 @@ fn a_forgotten_append_only_file_replaces_the_dump_despite_reads_expiry_and_users
 }
 
 #[test]
-fn after_any_write_no_file_is_loaded_even_into_an_empty_store() {
+fn after_any_write_a_new_file_is_refused_even_by_an_empty_store() {
     let library = "FUNCTION|LOAD|#!lua name=a\nredis.register_function('f', function() end)";
     for write in ["FLUSHALL", "DEL|k|old", "EXPIRE|k|1000", "MOVE|k|9", library] {
         let site = site(&[]);
@@ -54,12 +54,23 @@ fn after_any_write_no_file_is_loaded_even_into_an_empty_store() {
         node.kill();
         dump(&site, "newer");
         for _ in 0..2 {
-            let mut node = start(&site, "");
-            node.says("is not loaded");
-            assert_eq!(node.get("newer"), None, "{write}");
-            node.stop();
+            refused(&site, "").is(2, &["clients may have written"]);
         }
+        site.remove("dump.rdb");
+        assert_eq!(start(&site, "").get("newer"), None, "{write}");
     }
+}
+
+#[test]
+fn a_restored_append_only_file_is_refused_by_the_name_of_its_directory() {
+    let part = "appendonlydir/appendonly.aof.1.incr.aof";
+    let manifest = ("appendonlydir/appendonly.aof.manifest", "file appendonly.aof.1.incr.aof seq 1 type i\n");
+    let site = site(&[manifest, (part, &commands("SET k old"))]);
+    let mut node = start(&site, "--appendonly yes");
+    node.put("k", b"new");
+    node.stop();
+    fs::write(site.path(part), commands("SET k restored")).unwrap();
+    refused(&site, "--appendonly yes").is(2, &["Redis would load", "appendonlydir away"]);
 }
 
 #[test]
@@ -70,13 +81,14 @@ fn a_dump_is_not_loaded_into_a_store_emptied_under_another_command_line() {
     assert_eq!(node.say("DEL k"), ":1");
     node.stop();
     dump(&site, "old");
-    assert_eq!(start(&site, "").get("k"), None);
+    refused(&site, "").is(2, &["clients may have written"]);
 }
 
 #[test]
 fn a_damaged_missing_or_older_file_does_not_cost_the_loaded_data() {
     let site = site(&[("appendonly.aof", &commands("SET k kept"))]);
     start(&site, "--appendonly yes").stop();
+    site.remove("dump.rdb");
     fs::write(site.path("appendonly.aof"), commands("SET k other") + "damage\r\n").unwrap();
     refused(&site, "--appendonly yes").is(6, &["nothing was loaded"]);
     for lines in ["SET '' 1", "SET k other; EVAL error() 0"] {
@@ -87,9 +99,9 @@ fn a_damaged_missing_or_older_file_does_not_cost_the_loaded_data() {
     assert_eq!(start(&site, "--appendonly yes").get("k").unwrap(), b"kept");
     dump(&site, "old");
     File::open(site.path("dump.rdb")).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(1)).unwrap();
-    let node = start(&site, "--appendonly yes");
-    node.says("older than the files that were loaded");
-    assert_eq!(node.get("k").unwrap(), b"kept");
+    refused(&site, "--appendonly yes").is(2, &["older than the files that were loaded"]);
+    site.remove("dump.rdb");
+    assert_eq!(start(&site, "--appendonly yes").get("k").unwrap(), b"kept");
 }
 
 #[test]
@@ -102,19 +114,17 @@ fn an_older_append_only_file_does_not_replace_a_loaded_dump() {
     dump(&site, "new");
     start(&site, "").stop();
     site.remove("dump.rdb");
-    assert_eq!(start(&site, "--appendonly yes").get("k").unwrap(), b"new");
+    refused(&site, "--appendonly yes").is(2, &["older than the files", "appendonly.aof away"]);
+    assert_eq!(start(&site, "").get("k").unwrap(), b"new");
 }
 
 #[test]
 fn an_append_only_file_that_our_dump_has_outdated_is_refused() {
-    let (site, flags) =
-        (site(&[("appendonly.aof", &commands("SET k old"))]), "--appendonly yes --emberkeep-save-rdb yes");
+    let (site, flags) = (site(&[("appendonly.aof", &commands("SET k old"))]), "--appendonly yes");
     let mut node = start(&site, flags);
     node.put("k", b"new");
     node.stop();
-    let mut node = start(&site, flags);
-    assert!(!node.output().contains("is not loaded"), "an unchanged file needs no warning");
-    node.stop();
+    start(&site, flags).stop();
     fs::remove_dir_all(site.path("emberkeep")).unwrap();
     refused(&site, flags).is(2, &["appendonly.aof is outdated"]);
     site.remove("appendonly.aof");
@@ -151,7 +161,7 @@ fn a_kill_at_any_time_of_a_second_load_leaves_all_of_the_new_file() {
 fn an_incomplete_second_load_whose_file_is_gone_is_refused() {
     let (site, flags) = (site(&[("appendonly.aof", &commands("SET k old"))]), "--appendonly yes");
     let file = site.path("appendonly.aof");
-    start(&site, flags).stop();
+    start(&site, flags).kill();
     site.remove("appendonly.aof");
     // The pipe feeds the trial in memory, and then holds up the load itself.
     Run::of(Command::new("mkfifo").arg(&file)).is(0, &[]);

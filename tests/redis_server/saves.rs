@@ -1,13 +1,14 @@
 //! What a backup script finds in `dump.rdb`. `tests/e2e/switch` loads these files into real servers, and fills the disk.
 
-use std::{fs, io::Write as _};
+use std::{fs, io::Write as _, time::Instant};
 
 use emberkeep::rdb::{Reader, Value};
 
-use super::{commands, site, start, write_dump};
-use crate::support::{Node, Site, wait::eventually};
-
-const SAVES: &str = "--emberkeep-save-rdb yes";
+use super::{commands, refused, site, start, write_dump};
+use crate::support::{
+    Node, Site,
+    wait::{TIMEOUT, eventually},
+};
 
 /// The value of `k` in a dump file.
 fn saved(site: &Site, name: &str) -> String {
@@ -43,28 +44,64 @@ fn shut_down(node: &mut Node, option: &str) {
 }
 
 #[test]
-fn without_save_rdb_each_save_warns_with_the_name_of_the_file() {
+fn with_save_rdb_no_each_requested_save_is_an_error() {
     let site = old_site();
-    let mut node = start(&site, "");
-    let warnings = |node: &Node| node.output().matches("dump.rdb is not written").count();
-    for (line, count) in [("SAVE", 1), ("BGSAVE", 2)] {
-        assert!(node.say(line).starts_with('+'));
-        eventually(|| warnings(&node) == count);
-    }
+    let mut node = start(&site, "--emberkeep-save-rdb no");
     node.put("k", b"new");
-    assert_eq!(node.connect().run(&["CONFIG", "SET", "save", "1 1"]).to_string(), "+OK");
-    eventually(|| warnings(&node) > 2);
-    fs::write(site.path("appendonly.aof"), "").unwrap();
-    node.say("BGREWRITEAOF");
-    node.says("appendonly.aof is never written");
-    node.stop();
+    for line in ["SAVE", "BGSAVE", "SHUTDOWN SAVE"] {
+        let reply = node.say(line);
+        assert!(reply.starts_with("-ERR") && reply.contains("emberkeep-save-rdb"), "{line}: {reply}");
+    }
+    shut_down(&mut node, "");
     assert_eq!(saved(&site, "dump.rdb"), "old");
+    assert_eq!(start(&site, "").get("k").unwrap(), b"new");
 }
 
 #[test]
-fn with_save_rdb_each_kind_of_save_writes_the_file_that_config_get_names() {
+fn bgrewriteaof_is_an_error_beside_the_outdated_file_of_redis() {
+    let site = site(&[("appendonly.aof", &commands("SET k old"))]);
+    let node = start(&site, "--appendonly yes");
+    assert!(node.say("BGREWRITEAOF").contains("no backup"));
+    site.remove("appendonly.aof");
+    assert!(node.say("BGREWRITEAOF").starts_with('+'));
+}
+
+#[test]
+fn without_save_points_only_a_request_writes_the_file() {
+    for flags in ["--save", "--save --appendonly yes"] {
+        let site = old_site();
+        let mut node = start(&site, flags);
+        node.put("k", b"saved");
+        assert_eq!(node.say("SAVE"), "+OK");
+        node.put("k", b"stop");
+        node.stop();
+        assert_eq!(saved(&site, "dump.rdb"), "saved", "{flags}");
+    }
+}
+
+#[test]
+fn a_kill_during_saves_never_makes_our_own_file_unknown() {
     let site = old_site();
-    let mut node = start(&site, SAVES);
+    for round in 0..10 {
+        let mut node = start(&site, "");
+        node.put("k", b"new");
+        let written = || site.path("dump.rdb").metadata().unwrap().modified().unwrap();
+        let before = written();
+        assert!(node.say("BGSAVE").starts_with('+'), "round {round}");
+        // The kill must closely follow the rename, so this loop does not sleep.
+        let began = Instant::now();
+        while written() == before {
+            assert!(began.elapsed() < TIMEOUT, "{}", node.output());
+        }
+        node.kill();
+    }
+    assert_eq!(start(&site, "").get("k").unwrap(), b"new");
+}
+
+#[test]
+fn each_kind_of_save_writes_the_file_that_config_get_names() {
+    let site = old_site();
+    let mut node = start(&site, "");
     assert!(
         node.say("CONFIG GET dir").contains(&format!("{}\"", site.dir().canonicalize().unwrap().display()))
     );
@@ -83,12 +120,12 @@ fn with_save_rdb_each_kind_of_save_writes_the_file_that_config_get_names() {
     node.stop();
     assert_eq!(saved(&site, "dump.rdb"), "stop");
     for (option, value) in [("NOSAVE", "stop"), ("SAVE", "SAVE")] {
-        let mut node = start(&site, SAVES);
+        let mut node = start(&site, "");
         node.put("k", option.as_bytes());
         shut_down(&mut node, option);
         assert_eq!(saved(&site, "dump.rdb"), value);
     }
-    let node = start(&site, &format!("{SAVES} --save 1 1"));
+    let node = start(&site, "--save 1 1");
     node.put("k", b"timed");
     eventually(|| saved(&site, "dump.rdb") == "timed");
 }
@@ -96,48 +133,66 @@ fn with_save_rdb_each_kind_of_save_writes_the_file_that_config_get_names() {
 #[test]
 fn the_file_of_redis_is_kept_once_and_our_own_is_not_loaded_over_newer_data() {
     let site = old_site();
-    let mut node = start(&site, SAVES);
+    let mut node = start(&site, "");
     node.say("SAVE");
     node.stop();
-    let mut node = start(&site, SAVES);
+    let mut node = start(&site, "");
     assert!(!node.output().contains("was loaded"));
     node.say("SAVE");
     node.put("k", b"new");
     node.kill();
-    assert_eq!(start(&site, SAVES).get("k").unwrap(), b"new");
+    assert_eq!(start(&site, "").get("k").unwrap(), b"new");
     assert_eq!(kept(&site), ["old"]);
 }
 
 #[test]
-fn only_a_requested_save_replaces_a_restored_backup_and_keeps_it() {
+fn a_restored_backup_stops_the_startup_until_one_side_is_moved_away() {
+    for (moved, value) in [("emberkeep", "precious"), ("dump.rdb", "mistake")] {
+        let site = old_site();
+        let mut node = start(&site, "");
+        node.put("k", b"precious");
+        assert_eq!(node.say("SAVE"), "+OK");
+        fs::rename(site.path("dump.rdb"), site.path("backup")).unwrap();
+        node.put("k", b"mistake");
+        node.stop();
+        fs::rename(site.path("backup"), site.path("dump.rdb")).unwrap();
+        refused(&site, "").is(2, &["Redis would load", "emberkeep away", "dump.rdb away"]);
+        fs::rename(site.path(moved), site.path("away")).unwrap();
+        assert_eq!(start(&site, "").get("k").unwrap(), value.as_bytes());
+    }
+}
+
+#[test]
+fn the_file_of_the_first_load_counts_as_restored_once_a_save_has_replaced_it() {
     let site = old_site();
-    let mut node = start(&site, SAVES);
-    node.put("k", b"precious");
-    node.say("SAVE");
-    fs::rename(site.path("dump.rdb"), site.path("backup")).unwrap();
+    fs::hard_link(site.path("dump.rdb"), site.path("backup")).unwrap();
+    let mut node = start(&site, "");
     node.put("k", b"mistake");
     node.stop();
-    let mut node = start(&site, SAVES);
-    assert!(!node.output().contains("is not loaded"), "its own last save needs no warning");
-    node.stop();
     fs::rename(site.path("backup"), site.path("dump.rdb")).unwrap();
-    let mut node = start(&site, SAVES);
-    node.says("is not loaded");
+    refused(&site, "").is(2, &["Redis would load"]);
+}
+
+#[test]
+fn only_a_requested_save_replaces_a_file_that_arrives_while_it_runs_and_keeps_it() {
+    let site = site(&[]);
+    let mut node = start(&site, "");
+    node.put("k", b"mistake");
+    write_dump(&site, [("k", "precious", None)]);
     assert!(node.say("SHUTDOWN").starts_with("-ERR Errors trying to SHUTDOWN"));
     node.signal("TERM");
     node.end().is(5, &["has not loaded that file"]);
-    assert_eq!(saved(&site, "dump.rdb"), "precious");
-    assert_eq!(start(&site, SAVES).say("SAVE"), "+OK");
-    assert_eq!(
-        (saved(&site, "dump.rdb"), kept(&site)),
-        ("mistake".into(), vec!["old".into(), "precious".into()])
-    );
+    fs::rename(site.path("dump.rdb"), site.path("backup")).unwrap();
+    let node = start(&site, "");
+    fs::rename(site.path("backup"), site.path("dump.rdb")).unwrap();
+    assert_eq!(node.say("SAVE"), "+OK");
+    assert_eq!((saved(&site, "dump.rdb"), kept(&site)), ("mistake".into(), vec!["precious".into()]));
 }
 
 #[test]
 fn a_failed_save_keeps_the_file_and_lastsave_and_refuses_the_shutdown() {
     let site = old_site();
-    let mut node = start(&site, SAVES);
+    let mut node = start(&site, "");
     fs::create_dir(site.path("dump.rdb.emberkeep-tmp")).unwrap();
     let before = node.say("LASTSAVE");
     node.put("k", b"new");
@@ -153,12 +208,12 @@ fn a_failed_save_keeps_the_file_and_lastsave_and_refuses_the_shutdown() {
 }
 
 #[test]
-fn without_persistence_the_file_is_all_that_a_restart_has() {
-    let (site, flags) = (old_site(), format!("{SAVES} --save"));
-    let mut node = start(&site, &flags);
+fn with_save_rdb_yes_and_no_persistence_the_file_is_all_that_a_restart_has() {
+    let (site, flags) = (old_site(), "--emberkeep-save-rdb yes --save");
+    let mut node = start(&site, flags);
     node.put("k", b"saved");
     assert_eq!(node.say("SAVE"), "+OK");
     node.put("k", b"stop");
     node.stop();
-    assert_eq!(start(&site, &flags).get("k").unwrap(), b"stop");
+    assert_eq!(start(&site, flags).get("k").unwrap(), b"stop");
 }

@@ -32,10 +32,10 @@ Usage: emberkeep redis-server [FILE] [--DIRECTIVE VALUE...]... [-]
 
 Each directive of Redis is applied, logged as having no effect, or refused. The data is kept in the
 subdirectory emberkeep of `dir`. The first startup there loads the append-only file or the dump file
-of Redis, and does not change them. With - the standard input is read as a further configuration
-file.
+of Redis. Each save writes the dump file. With - the standard input is read as a further
+configuration file.
 
-  --emberkeep-save-rdb yes  write the dump file at each save, for backup scripts
+  --emberkeep-save-rdb no   never write the dump file, and refuse SAVE and BGSAVE
   --http-port PORT          also serve HTTP and gRPC
   --emberkeep-NAME VALUE    the setting --NAME of `emberkeep serve`";
 

@@ -346,16 +346,14 @@ fn files(directives: &Directives, redis_conf: &mut RedisConf) -> Result<RedisFil
         allows_cut: directives.is_yes("aof-load-truncated", true)?,
         damage_len_max: damage_len_max.transpose()?.unwrap_or(0),
     };
-    let read_by = match directives
-        .last(SAVE_RDB)
-        .map(|directive| directive.choice(&["yes", "no", "valkey"]))
-        .transpose()?
-    {
-        Some("yes") => Some(ReadBy::Redis70),
+    let choice = directives.last(SAVE_RDB).map(|directive| directive.choice(&["yes", "no", "valkey"]));
+    let choice = choice.transpose()?;
+    let read_by = match choice {
+        Some("no") => None,
         Some("valkey") => Some(ReadBy::Valkey9),
-        _ => None,
+        _ => Some(ReadBy::Redis70),
     };
     let aof = [files.manifest.clone(), files.old_aof.clone()];
-    redis_conf.dump_file = Some(Arc::new(DumpFile::new(files.dump.clone(), aof, read_by)));
+    redis_conf.dump_file = Some(Arc::new(DumpFile::new(files.dump.clone(), aof, read_by, choice.is_some())));
     Ok(files)
 }

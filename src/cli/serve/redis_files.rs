@@ -1,4 +1,5 @@
 //! Loads the append-only file or the dump file of a Redis at startup, as long as no client has written. They are only read.
+//! Files that Redis would load are never ignored: they are loaded, their data is here already, or the startup is refused.
 //!
 //! The load is an import, so nothing expires or is evicted meanwhile. `exports/.redis-files` says whether it has ended: after a
 //! crash or an error the next startup begins it anew, and no client has seen a part of it.
@@ -77,24 +78,23 @@ pub(super) fn load(
     }
     let may_load = load.is_alone() && node.placement().is_none() && !node.import_mode().is_importing();
     let proof = may_load.then(|| Baseline::proven(node, has_begun)).flatten();
+    let files = settings.find()?;
     match proof {
         Some(Baseline { files: loaded, .. }) => {
-            let files = settings.find()?;
             if !files.is_empty() && (has_begun || load.supersede(&files, &loaded)?) {
                 return load.run(&files);
             }
             // A later position keeps the proof when the log is pruned.
             Baseline::store(node, loaded);
         }
-        None => {
-            let (files, loaded) =
-                (settings.find().unwrap_or_default(), Baseline::stored(node).unwrap_or_default().files);
-            let is_news =
-                |file: &&PathBuf| !load.is_last_save(file) && stamps(&files).ok().as_ref() != Some(&loaded);
-            if let Some(file) = files.first().filter(is_news) {
-                load.warn_of(file, "this is not the first startup here, and clients may have written");
-            }
+        None if files.is_empty() || load.is_known(&files) => {}
+        None if !load.is_alone() || node.placement().is_some() => {
+            return Err(Error::invalid(format!(
+                "{} is not loaded: {ONLY_ALONE}",
+                load.place_of(&files).display()
+            )));
         }
+        None => return Err(load.conflict(&files, "clients may have written to this server")),
     }
     if is_done { Ok(()) } else { load.note(DONE) }
 }
@@ -137,13 +137,10 @@ impl Load<'_> {
         let dump = &self.settings.dump;
         let is_ours = self.redis_conf.dump_file.as_ref().is_some_and(|file| file.is_of_emberkeep());
         match (files.first(), Stamp::of(dump)) {
-            (Some(aof), Ok(own)) if is_ours && stamps.iter().all(|stamp| stamp.modified < own.modified) => {
+            (Some(_), Ok(own)) if is_ours && stamps.iter().all(|stamp| stamp.modified < own.modified) => {
                 Err(Error::invalid(format!(
                     "{} is outdated, because Emberkeep has written {} since: move the one away that should not be loaded",
-                    aof.parent()
-                        .filter(|parts| self.settings.manifest.parent() == Some(parts))
-                        .unwrap_or(aof)
-                        .display(),
+                    self.place_of(files).display(),
                     dump.display()
                 )))
             }
@@ -173,18 +170,33 @@ impl Load<'_> {
         }
     }
 
-    fn warn_of(&self, file: &Path, why: &str) {
-        tracing::warn!(
-            "{} is not loaded, because {why}. If Redis has newer data, stop this server and move {} away",
-            file.display(),
-            self.node.data_dir().display()
-        );
+    /// The file or the directory that holds these `files`.
+    fn place_of<'f>(&self, files: &'f [PathBuf]) -> &'f Path {
+        files[0].parent().filter(|parts| self.settings.manifest.parent() == Some(parts)).unwrap_or(&files[0])
+    }
+
+    /// The refusal to choose between the stored data and files that Redis would load, such as a restored backup.
+    fn conflict(&self, files: &[PathBuf], why: &str) -> Error {
+        let (files, own) = (self.place_of(files).display(), self.node.data_dir().display());
+        Error::invalid(format!(
+            "Redis would load {files}, but {why}: to replace the data and the users with it, move {own} away; to keep them, move \
+             {files} away"
+        ))
+    }
+
+    /// Whether these files are unchanged since this node has loaded or written them.
+    fn is_known(&self, files: &[PathBuf]) -> bool {
+        let loaded = Baseline::stored(self.node).unwrap_or_default().files;
+        // A loaded dump that a save has replaced is back because it was restored.
+        let is_restored = files[0] == self.settings.dump
+            && self.redis_conf.dump_file.as_ref().is_some_and(|dump| dump.is_unknown(self.node));
+        self.is_last_save(&files[0]) || !is_restored && stamps(files).is_ok_and(|stamps| stamps == loaded)
     }
 
     /// Whether these files replace the data of those that were `loaded`.
     fn supersede(&self, files: &[PathBuf], loaded: &[Stamp]) -> Result<bool> {
         let stamps = stamps(files)?;
-        if stamps == loaded || self.is_last_save(&files[0]) {
+        if self.is_known(files) {
             return Ok(false);
         }
         // The files of the other kind may have been deleted after their load, and this server has the only copy of their data.
@@ -193,8 +205,7 @@ impl Load<'_> {
         let margin = if files[0] == self.settings.dump { 0 } else { STOP_SECONDS };
         let is_other_kind = loaded.iter().all(|old| stamps.iter().all(|new| new.name != old.name));
         if is_other_kind && newest(loaded) >= Some((seconds + margin, nanoseconds)) {
-            self.warn_of(&files[0], "it is older than the files that were loaded");
-            return Ok(false);
+            return Err(self.conflict(files, "it is older than the files that were loaded"));
         }
         Ok(true)
     }

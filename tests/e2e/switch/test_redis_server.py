@@ -210,7 +210,7 @@ def test_the_documented_way_back_restores_every_write_in_redis(site, product, ki
 
 @pytest.mark.parametrize("product", PRODUCTS)
 def test_a_dump_has_functions_and_undelivered_pops_for_every_product(site, product):
-    client = start(site, "--emberkeep-save-rdb yes --emberkeep-redeliver jobs").client()
+    client = start(site, "--emberkeep-redeliver jobs").client()
     client("FUNCTION LOAD", LIBRARY)
     client.ok("XADD s 1-1 a b; XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >; RPUSH jobs a b c d e; SELECT 15; RPUSH jobs z")
     # A pop counts as delivered only when the client sends more after its reply, or a second after the batch.
@@ -224,7 +224,7 @@ def test_a_dump_has_functions_and_undelivered_pops_for_every_product(site, produ
 def test_a_full_disk_keeps_the_old_dump(site):
     (disk := site.path / "disk").mkdir()
     subprocess.run(shlex.split(f"mount -t tmpfs -o size=256k none {disk}"), check=True)
-    client = start(site, "--dir disk --save '' --emberkeep-save-rdb yes").client()
+    client = start(site, "--dir disk --save ''").client()
     client.ok("SET k old; SAVE")
     before = (disk / "dump.rdb").read_bytes()
     client.ok("EVAL \"for n = 1, 40000 do redis.call('set', 'key:' .. n, n) end\" 0")

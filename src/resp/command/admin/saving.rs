@@ -1,4 +1,4 @@
-//! `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `SHUTDOWN`. A save is a snapshot, unless the server writes a dump file.
+//! `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `SHUTDOWN`. A save is a snapshot, but writes the dump file in a start as `redis-server`.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -17,6 +17,9 @@ use crate::{
 };
 
 const IN_PROGRESS: Fail = Fail::text("ERR Background save already in progress");
+const OLD_AOF: Fail = Fail::text(
+    "ERR the append-only file of Redis is never written, so a copy of it is no backup: move it away, and copy the dump file after BGSAVE",
+);
 
 pub fn save<'a>(
     shared: &'a Arc<Shared>,
@@ -64,18 +67,20 @@ pub fn bgrewriteaof<'a>(
     reply: &'a mut Reply<'_>,
 ) -> Waiting<'a> {
     Box::pin(async move {
-        shared.redis_conf.dump_file.iter().for_each(|file| file.warn_of_aof());
+        if shared.redis_conf.dump_file.as_ref().is_some_and(|file| file.has_old_aof()) {
+            return Err(OLD_AOF);
+        }
         begin_snapshot(shared)?;
         reply.simple("Background append only file rewriting started");
         Ok(())
     })
 }
 
-/// Begins to write the dump file. `None` if this server writes none.
+/// Begins to write the dump file. `None` unless this server was started as `redis-server`.
 fn begin_dump(shared: &Shared) -> Result<Option<impl Future<Output = Result<()>> + use<>>, Fail> {
     match shared.dump_saves() {
         Some(saves) if saves.running > 0 => Err(IN_PROGRESS),
-        _ => Ok(shared.redis_conf.dump_file.as_ref().and_then(|file| file.save(&shared.node))),
+        _ => Ok(shared.redis_conf.dump_file.as_ref().map(|file| file.save(&shared.node)).transpose()?),
     }
 }
 
@@ -116,13 +121,14 @@ pub fn shutdown<'a>(
         // The stop saves too, but only after this client has seen its connection close.
         let file = shared.redis_conf.dump_file.as_ref();
         let failed = |_| Fail::text("ERR Errors trying to SHUTDOWN. Check logs.");
-        let saved = match (file.filter(|_| has("SAVE")).and_then(|file| file.save(node)), file) {
-            (Some(dump), _) => dump.await.map_err(failed),
-            _ if has("SAVE") && node.storage().is_memory_only() => {
+        let saved = match file {
+            Some(file) if has("SAVE") => match file.save(node) {
+                Ok(dump) => dump.await.map_err(failed),
+                Err(error) => Err(error.into()),
+            },
+            Some(file) if !has("NOSAVE") => file.refresh(node).await.map_err(failed),
+            None if has("SAVE") && node.storage().is_memory_only() => {
                 Err(Fail::text("ERR this server keeps nothing on a disk, so it cannot save"))
-            }
-            (_, Some(file)) if !has("NOSAVE") && shared.dump_saves().is_some() => {
-                file.refresh(node).await.map_err(failed)
             }
             _ => Ok(()),
         };
