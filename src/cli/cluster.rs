@@ -19,6 +19,7 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         role::{Decision, origin::Origin},
+        upgrade::FORMAT_MAX,
     },
     placement::zone_policy::parse_zone,
     replica_set,
@@ -36,7 +37,7 @@ Examples:
   emberkeep cluster replace cache2 http://cache5:8080
   emberkeep cluster transfer cache3
   emberkeep cluster weight 2 0
-  emberkeep cluster upgrade --to 4
+  emberkeep cluster upgrade
   emberkeep cluster zones --primary east --voting east
   emberkeep cluster switch west
   emberkeep cluster recover --zone west --url http://west1:8080
@@ -112,10 +113,10 @@ enum Cluster {
     },
     /// Raise the format version of all replica sets, or of a single node. There is no way back.
     Upgrade {
-        /// The new format version. Collections need 2, and release 0.2.0 reads up to 3.
-        /// Version 4 raises the default of --compress-min-gain, so some values take more memory [default: 2]
-        #[arg(long, value_name = "VERSION")]
-        to: Option<u16>,
+        /// The new format version. Release 0.2.0 reads up to 3, and 0.3.0 up to 4.
+        /// Version 4 raises the default of --compress-min-gain, so some values take more memory
+        #[arg(long, value_name = "VERSION", default_value_t = FORMAT_MAX)]
+        to: u16,
     },
     /// Choose the zones that vote, and the one in which the primaries belong. Without flags, show the setting.
     Zones {

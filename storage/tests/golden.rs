@@ -629,14 +629,14 @@ const NEWER: [(&str, Change, &str); 8] = [
     ("snap", |bytes, _| bytes[8] = 2, "format version 2 is newer than 1"),
     ("snap", |bytes, salt| reseal(bytes, 12, |b| salt.crc32(&[b]), 60), "feature bits 0x4 are not known"),
     ("snap", |bytes, salt| reseal(bytes, 50, |b| salt.crc32(&[b]), 60), "reserved bytes are not zero"),
-    ("MANIFEST", |bytes, _| bytes[8] = 5, "format version 5 is newer than 4"),
+    ("MANIFEST", |bytes, _| bytes[8] = 6, "format version 6 is newer than 5"),
     (
         "MANIFEST",
         |bytes, _| {
             let (generation, manifest) = Manifest::decode(bytes).unwrap();
             *bytes = Manifest { features: 4, ..manifest }.encode(generation);
         },
-        "feature bits 0x4 are not known to format version 4",
+        "feature bits 0x4 are not known to format version 5",
     ),
 ];
 

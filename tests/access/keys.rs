@@ -2,6 +2,7 @@
 
 use emberkeep::replication::record::PROTOCOL;
 use emberkeep_client::resp::Value;
+use emberkeep_storage::format::FORMAT_VERSION_LATEST;
 
 use super::{add, ask, request_as, run_as, with_key};
 use crate::support::{
@@ -132,7 +133,7 @@ fn a_revoked_key_gets_nothing_more_of_the_log() {
     let admin = add(&server, "--name ada --role admin");
     let mut log = connect(server.http).unwrap();
     let headers = format!(
-        "host: localhost\r\nauthorization: Bearer {admin}\r\nconnection: upgrade\r\nupgrade: {PROTOCOL}\r\nemberkeep-format: 4"
+        "host: localhost\r\nauthorization: Bearer {admin}\r\nconnection: upgrade\r\nupgrade: {PROTOCOL}\r\nemberkeep-format: {FORMAT_VERSION_LATEST}"
     );
     log.send(format!("GET /v1/log HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
     log.receive().unwrap();

@@ -10,6 +10,8 @@ use std::{
     thread,
 };
 
+use emberkeep_storage::format::FORMAT_VERSION_LATEST;
+
 use super::{
     members::{add, start_spare},
     version::{NOW, UNKNOWN, read_head, read_message, write_message},
@@ -20,6 +22,7 @@ use crate::support::{
     wire::ValueExt,
 };
 
+const LATEST: u64 = FORMAT_VERSION_LATEST as u64;
 /// The last kind of request between members that preview 2 knows.
 const KIND_MAX: u8 = 5;
 
@@ -126,7 +129,7 @@ fn collections_wait_for_old_and_silent_members_and_then_no_old_node_joins() {
 #[test]
 fn a_new_set_takes_its_first_collection_while_a_member_is_dead() {
     let mut set = Cluster::set(&[]);
-    eventually(|| formats(&set) == [4, 4, 4]);
+    eventually(|| formats(&set) == [LATEST; 3]);
     set.kill_primary();
     assert_eq!(set[set.primary()].connect().say("LPUSH queue job").int(), 1);
 }
@@ -138,7 +141,7 @@ fn a_set_that_began_with_data_keeps_its_format_until_the_command() {
     set.iter_mut().for_each(Node::spawn);
     let primary = set.settle();
     assert_eq!(formats(&set,), [1, 1, 1]);
-    let said = wait_for("the upgrade", || set[(primary + 1) % 3].run("cluster upgrade").ok());
+    let said = wait_for("the upgrade", || set[(primary + 1) % 3].run("cluster upgrade --to 2").ok());
     assert!(said.contains("format version 2"), "{said}");
     assert_eq!(formats(&set,), [2, 2, 2]);
 }
@@ -155,7 +158,7 @@ fn a_set_grown_from_a_new_node_takes_its_first_collection_while_a_member_is_dead
 }
 
 #[test]
-fn only_the_command_raises_a_cluster_to_version_3_or_4_and_it_needs_every_member() {
+fn only_the_command_raises_a_cluster_beyond_version_2_and_it_needs_every_member() {
     budget::reserve(7);
     let mut cluster = Cluster::set(&["--format-version", "2"]);
     cluster[0].flags.clear();
@@ -165,25 +168,26 @@ fn only_the_command_raises_a_cluster_to_version_3_or_4_and_it_needs_every_member
     cluster.wait_for_slots(&[8192, 8192]);
     // The slots can move before the last founder has the first records of its set.
     eventually(|| formats(&cluster) == [2; 7]);
-    cluster[0].run("cluster upgrade").is(0, &[]);
+    cluster[0].run("cluster upgrade --to 2").is(0, &[]);
     assert_eq!(formats(&cluster), [2; 7]);
-    assert!(cluster[0].run("cluster upgrade --to 5").ok().unwrap_err().contains("from 2 to 4"));
+    let refused = cluster[0].run(&format!("cluster upgrade --to {}", LATEST + 1)).ok().unwrap_err();
+    assert!(refused.contains(&format!("from 2 to {LATEST}")), "{refused}");
 
     let primary = cluster.primary_of(cluster.members(1));
     let follower = second.find(|node| *node != primary).unwrap();
     cluster[follower].kill();
-    assert!(cluster[0].run("cluster upgrade --to 4").ok().unwrap_err().contains("Nothing was changed"));
+    assert!(cluster[0].run("cluster upgrade").ok().unwrap_err().contains("Nothing was changed"));
     assert_eq!(formats(&cluster), [2; 6]);
     assert!(cluster[0].run("cluster upgrade --to 3").ok().unwrap_err().contains("set 2 was not upgraded"));
     assert_eq!(formats(&cluster)[4..], [2, 2]);
     cluster[follower].spawn();
-    cluster[follower].says("cluster upgrade --to 4");
+    cluster[follower].says(&format!("cluster upgrade --to {LATEST}"));
     cluster[follower].wait_status("the remedy", |status| {
         status["verdict"]["findings"][0]["run"] == "emberkeep cluster upgrade --to 3 --url THIS-NODE"
     });
     wait_for("the upgrade", || cluster[0].run("cluster upgrade --to 3").ok());
     assert_eq!(formats(&cluster), [3; 7]);
-    wait_for("the next upgrade", || cluster[0].run("cluster upgrade --to 4").ok());
-    assert_eq!(formats(&cluster), [4; 7]);
+    wait_for("the next upgrade", || cluster[0].run("cluster upgrade").ok());
+    assert_eq!(formats(&cluster), [LATEST; 7]);
     cluster[follower].wait_status("good health", |status| status["verdict"]["level"] == "ok");
 }

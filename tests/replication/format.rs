@@ -32,7 +32,7 @@ fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
         refused.starts_with('-') && refused.contains(&format!("http://{address} runs an earlier")),
         "{refused}"
     );
-    assert_eq!(primary.request("POST", "/cluster/upgrade", b"").status, 409);
+    assert_eq!(primary.request("POST", "/cluster/upgrade?to=2", b"").status, 409);
 
     // An old backup does not keep the gate closed, and ends before the first collection.
     let (mut backup, _) = follow_as_old(&primary, "");
@@ -46,6 +46,16 @@ fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
     assert_eq!(follow_as_old(&primary, &format!("&http={address}")).1, "400");
     assert_eq!(primary.request("GET", "/v1/log/snapshot", b"").status, 400);
     eventually(|| replica.say("LLEN queue") == ":1");
+}
+
+#[test]
+fn a_reader_of_version_4_gets_nothing_of_version_5() {
+    let primary = Node::start(&["--format-version=4"]);
+    let ask = || primary.client().ask("GET", "/v1/log/snapshot", &[("emberkeep-format", "4")], b"").unwrap();
+    assert_ne!(ask().status, 400);
+    primary.run("cluster upgrade --to 5").is(0, &[]);
+    let refused = ask().ok().unwrap_err();
+    assert!(refused.contains("format version 5, which release 0.3.0 cannot read"), "{refused}");
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use emberkeep_storage::format::FORMAT_VERSION_LATEST;
 use serde_json::Value;
 
-use crate::support::{Cluster, Node, Security, Site, wait::eventually};
+use crate::support::{Cluster, Node, ReplyExt, Security, Site, wait::eventually};
 
 fn format_of(node: &Node) -> Value {
     node.json("/v1/log/status")["format_version"].take()
@@ -49,7 +50,7 @@ fn a_new_member_has_the_format_of_a_founder_that_dies_at_once() {
     set[1].wait_serving();
     set[0].kill();
     set[2].wait_serving();
-    assert_eq!([format_of(&set[1]), format_of(&set[2])], [4, 4]);
+    assert_eq!([format_of(&set[1]), format_of(&set[2])], [FORMAT_VERSION_LATEST; 2]);
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn a_founder_gets_the_newest_format_after_a_failed_startup_a_silent_member_and_a
     set[0].kill();
     [0, 2].into_iter().for_each(|node| set[node].spawn());
     set.iter_mut().for_each(Node::wait_serving);
-    assert_eq!(Vec::from_iter(set.iter().map(format_of)), [4; 3]);
+    assert_eq!(Vec::from_iter(set.iter().map(format_of)), [FORMAT_VERSION_LATEST; 3]);
 }
 
 #[test]
@@ -71,5 +72,25 @@ fn a_single_node_gets_the_newest_format_after_a_failed_first_startup() {
     let mut node = Node::new(&[]);
     fail_after_creating_the_data_set(&mut node);
     node.serve();
-    assert_eq!(format_of(&node), 4);
+    assert_eq!(format_of(&node), FORMAT_VERSION_LATEST);
+}
+
+/// Regression: it asked for version 2, and so did nothing.
+#[test]
+fn an_upgrade_without_a_version_chooses_the_newest() {
+    let node = Node::start(&["--format-version=3"]);
+    let done = format!("all data has format version {FORMAT_VERSION_LATEST}");
+    node.run("cluster upgrade").is(0, &[&done, "--compress-min-gain"]);
+    assert_eq!(format_of(&node), FORMAT_VERSION_LATEST);
+
+    let node = Node::start(&["--format-version=3"]);
+    assert_eq!(node.request("POST", "/cluster/upgrade", b"").json()["format_version"], FORMAT_VERSION_LATEST);
+}
+
+#[test]
+fn an_upgrade_from_version_4_does_not_warn_of_compression() {
+    let node = Node::start(&["--format-version=4"]);
+    let said = node.run("cluster upgrade").ok().unwrap();
+    assert!(!said.contains("warning"), "{said}");
+    assert_eq!(format_of(&node), FORMAT_VERSION_LATEST);
 }

@@ -121,7 +121,7 @@ pub(crate) async fn forget(State(app): Shared, request: Request) -> Result<Respo
 /// Upgrades the format of all sets, or of a single node.
 pub(crate) async fn upgrade(State(app): Shared, request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &["to"])?;
-    let version = query.text("to")?.map_or(Some(FORMAT_COLLECTIONS), |text| text.parse().ok());
+    let version = query.text("to")?.map_or(Some(FORMAT_MAX), |text| text.parse().ok());
     let version = version.filter(|version| (FORMAT_COLLECTIONS..=FORMAT_MAX).contains(version));
     let version = version.ok_or_else(|| {
         Error::invalid(format!("to must be a format version from {FORMAT_COLLECTIONS} to {FORMAT_MAX}"))

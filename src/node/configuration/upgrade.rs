@@ -70,9 +70,9 @@ fn describe_upgrade(version: u16, to: u16) -> String {
     }
 }
 
-/// Returns a warning if this version raises the default of `--compress-min-gain`.
-pub(crate) fn upgrade_warning(version: u16) -> Option<String> {
-    (version >= FORMAT_VERSION_GAIN).then(|| {
+/// Returns a warning if an upgrade between these versions raises the default of `--compress-min-gain`.
+pub(crate) fn upgrade_warning(from: u16, to: u16) -> Option<String> {
+    (from < FORMAT_VERSION_GAIN && to >= FORMAT_VERSION_GAIN).then(|| {
         format!(
             "from format version {FORMAT_VERSION_GAIN} on, a new value is compressed only if it shrinks by {MIN_GAIN_DEFAULT} %, so values such \
              as base64 take more memory: start all nodes with --compress-min-gain {MIN_GAIN_BEFORE_VERSION_4} to keep compressing them"
@@ -191,7 +191,7 @@ impl ConfigStore {
         // A new copy is marked too, before it has any data.
         if self.storage.compress_min_gain() != gain_before
             && self.storage.stats().items > 0
-            && let Some(warning) = upgrade_warning(version)
+            && let Some(warning) = upgrade_warning(before, version)
         {
             tracing::warn!("{warning}");
         }
