@@ -17,6 +17,7 @@ const LISTS: &[&str] = &[
     include_str!("23ada547/interface.txt"),
     include_str!("0.2.0/interface.txt"),
     include_str!("3ec12258/interface.txt"),
+    include_str!("af1d45ce/interface.txt"),
 ];
 
 #[track_caller]

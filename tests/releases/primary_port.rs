@@ -7,7 +7,7 @@ use crate::support::{
 };
 
 #[test]
-#[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
+#[ignore = "needs EMBERKEEP_RELEASE_BINARY of 0.2.0 or earlier"]
 fn clients_and_health_name_the_old_primary_until_it_is_upgraded() {
     for security in [Security::Plain, Security::TlsAndKeys] {
         let site = Site::with(security);

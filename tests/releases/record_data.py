@@ -26,7 +26,11 @@ from typing import IO, Any
 
 # As in support/security.rs.
 ADMIN_KEY = "admin-key-of-the-release-tests"
-ENVIRONMENT = {"EMBERKEEP_ADMIN_KEY": ADMIN_KEY, "EMBERKEEP_PEER_KEY": "peer-key-of-the-release-tests"}
+ENVIRONMENT = {
+    "EMBERKEEP_ADMIN_KEY": ADMIN_KEY,
+    "EMBERKEEP_PEER_KEY": "peer-key-of-the-release-tests",
+    "EMBERKEEP_ALLOW_UNREPLICATED": "true",
+}
 # Below the ports that systems assign by themselves.
 FIRST_PORT = 23800
 PORTS_PER_FIXTURE = 10
@@ -212,6 +216,9 @@ class Fixture(ExitStack):
         wait_until(lambda: node.request("PUT", "/v1/keys/probe"))
         node.request("DELETE", "/v1/keys/probe")
         return node
+
+    def promote(self, node: Node) -> None:
+        wait_until(lambda: node.request("POST", "/v1/promote"))
 
     def run(self, *arguments: str) -> None:
         subprocess.run([self.binary, *arguments], cwd=self.dir, env=ENVIRONMENT | {"EMBERKEEP_KEY": ADMIN_KEY}, check=True)
@@ -455,13 +462,12 @@ def replica_set(fixture: Fixture) -> None:
     founder.stop()
 
 
-def cluster(fixture: Fixture) -> None:
-    def is_balanced(node: Node) -> bool:
-        status = node.status()["cluster"]
-        return (
-            bool(status) and not status["moves"] and [s["slots"] > 7000 for s in status["sets"]] == [True] * 2
-        )
+def is_balanced(node: Node) -> bool:
+    status = node.status()["cluster"]
+    return bool(status) and not status["moves"] and [s["slots"] > 7000 for s in status["sets"]] == [True] * 2
 
+
+def cluster(fixture: Fixture) -> None:
     primary = fixture.form_set()
     fixture.fill_snapshot(primary, databases=False)
     second = fixture.single("--node-id=node3", f"--join={primary.url}")
@@ -508,12 +514,39 @@ def tier(fixture: Fixture) -> None:
     fixture.cold_bytes = node.cold_bytes()
 
 
+def promoted(fixture: Fixture) -> None:
+    """Both nodes keep their outdated flags, so only their files tell their roles."""
+    old = fixture.single()
+    fixture.fill_snapshot(old)
+    new = fixture.single(f"--replica-of={old.url}")
+    fixture.promote(new)
+    fixture.fill_log(new)
+
+
+def takeover(fixture: Fixture) -> None:
+    """A read replica has taken the place of the lost second set of a cluster."""
+    first = fixture.single()
+    fixture.fill_snapshot(first, databases=False)
+    lost = fixture.single(f"--join={first.url}")
+    wait_until(lambda: all(map(is_balanced, fixture.nodes)))
+    successor = fixture.single(f"--replica-of={lost.url}")
+    fixture.load_library(lost, "log")
+    wait_until(lambda: successor.redis("FCALL_RO log 0"))
+    lost.kill()
+    shutil.rmtree(fixture.dir / lost.name)
+    fixture.nodes.remove(lost)
+    fixture.promote(successor)
+    wait_until(lambda: [node["url"] for node in first.status()["cluster"]["sets"][1]["nodes"]] == [successor.url])
+    fixture.fill_log(first, databases=False)
+
+
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     binary, out = Path(sys.argv[1]).resolve(), Path(sys.argv[2])
     out.mkdir(exist_ok=True)
-    for number, write in enumerate([stopped, killed, replica, replica_set, cluster, backup, recovered, tier]):
+    writers = [stopped, killed, replica, replica_set, cluster, backup, recovered, tier, promoted, takeover]
+    for number, write in enumerate(writers):
         with Fixture(binary, FIRST_PORT + number * PORTS_PER_FIXTURE) as fixture:
             write(fixture)
             for node in fixture.nodes:

@@ -107,6 +107,7 @@ impl Deployment {
         self.nodes[node].stop();
         self.nodes[node].site.binary = old.into();
         let output = self.nodes[node].refused().ok().unwrap_err();
+        println!("the release says: {output}");
         assert!(output.contains("newer version"), "{output}");
         self.rejoin(node, new);
     }

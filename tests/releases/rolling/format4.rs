@@ -23,6 +23,7 @@ pub fn turn_on(nodes: &[Endpoint], megabytes: u64) {
         say(nodes, &format!("CONFIG SET {setting}"));
     }
     check_settings(nodes);
+    nodes.chunks(3).for_each(|set| say(set, "CONFIG SET maxmemory-policy allkeys-lru"));
     limit_memory(nodes, megabytes * 2 / 3 + 100);
 }
 

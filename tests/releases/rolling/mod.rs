@@ -1,6 +1,6 @@
 //! Upgrades from the binary of a release, node by node, under load, with TLS and keys. No acknowledged write is lost.
 //!
-//! The baselines are 0.2.0 (format version 3), preview 3 (version 2) and preview 2 (version 1).
+//! The baselines are 0.3.0 (format version 4), 0.2.0 (version 3), preview 3 (version 2) and preview 2 (version 1).
 //! If the release has collections, the load writes them too. Otherwise they must be refused until its last node is upgraded.
 //!
 //! ```sh
@@ -14,6 +14,8 @@ mod jobs;
 mod together;
 
 use std::path::Path;
+
+use emberkeep_storage::format::FORMAT_VERSION_LATEST;
 
 use self::deployment::{Deployment, members};
 use crate::support::{
@@ -45,14 +47,24 @@ fn a_cluster_of_two_sets_upgrades_node_by_node() {
     // Slots move from the upgraded set to the old one, and back.
     live.weigh_second_set(2);
     live.weigh_second_set(1);
+    let refused = live.nodes[0].run("cluster upgrade").ok().unwrap_err();
+    assert!(
+        refused.contains("set 2 was not upgraded") && refused.contains("Nothing was changed"),
+        "{refused}"
+    );
     if live.first_format == 1 {
-        let refused = live.nodes[0].request("POST", "/cluster/upgrade", b"").ok().unwrap_err();
+        let refused = live.nodes[0].request("POST", "/cluster/upgrade?to=2", b"").ok().unwrap_err();
         assert!(refused.contains("set 2 was not upgraded"), "{refused}");
         // Strings still move from a set with the new format to an old one.
         live.weigh_second_set(2);
     }
     upgrade_set(&mut live, 1, &old);
     live.nodes[0].insist("POST", "/cluster/upgrade", b"");
+    for node in 0..live.nodes.len() {
+        live.wait_for_status(node, "the newest format", |status| {
+            status["format_version"] == FORMAT_VERSION_LATEST
+        });
+    }
     live.verify();
 }
 
@@ -95,15 +107,15 @@ fn raise_format(live: &mut Deployment, old: &Path) {
     live.restart(c, old);
     live.transfer_to(a);
     wait_for("the refusal", || {
-        let said = live.nodes[a].run("cluster upgrade --to 4").ok().unwrap_err();
+        let said = live.nodes[a].run("cluster upgrade").ok().unwrap_err();
         said.contains("node2 runs an earlier release").then_some(()).ok_or(said)
     });
     live.restart(c, binary());
-    wait_for("the upgrade", || live.nodes[a].run("cluster upgrade --to 4").ok());
+    wait_for("the upgrade", || live.nodes[a].run("cluster upgrade").ok());
     let mut joiner = live.nodes.site.node("joiner", &["--join", &live.nodes[a].url()]);
     joiner.site.binary = old.into();
     joiner.spawn();
-    joiner.says("has format version 4");
+    joiner.says(&format!("has format version {FORMAT_VERSION_LATEST}"));
     live.expect_refusal(c, old, binary());
 }
 

@@ -41,22 +41,17 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     let mut cluster = Deployment::start(2, &release());
     cluster.pause_between_writes(LONG_PAUSE);
     let megabytes = number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160);
-    // Release 0.2.0 can crash in a script while it samples reads, which it does when a set is almost half full.
+    // Nothing is protected from eviction yet.
     format4::limit_memory(&cluster.endpoints(), 2 * megabytes + 100);
     cluster.fill(megabytes);
 
     announce("the upgrade, users, the tier and zones");
     cluster.pause_between_writes(PAUSE);
     let jobs = Jobs::start(&cluster.nodes, "upgrade", ["default", ADMIN_KEY]);
-    if cluster.first_format < 3 {
-        cluster.upgrade();
-        cluster.turn_on_features(binary());
-    } else {
-        // The release has these features, so they must survive the upgrade.
-        cluster.turn_on_features(&release());
-        cluster.upgrade();
-        cluster.check_features();
-    }
+    // The release has these features, so they must survive the upgrade.
+    cluster.turn_on_features(&release());
+    cluster.upgrade();
+    cluster.check_features();
     cluster.pause_between_writes(LONG_PAUSE);
     format4::turn_on(&cluster.endpoints(), megabytes);
     let mut parked = jobs.parked();
@@ -96,7 +91,7 @@ fn feature_flags(node: usize) -> [String; 3] {
 impl Deployment {
     fn upgrade(&mut self) {
         (0..6).for_each(|node| self.restart(node, binary()));
-        self.operate("upgrade --to 4");
+        self.operate("upgrade");
     }
 
     fn turn_on_features(&mut self, binary: &Path) {
