@@ -56,11 +56,11 @@ pub fn keep_default_election_timeout(node: &mut Node) {
 
 impl Deployment {
     /// Starts one or two sets of a release. Tools and later nodes are of this version.
-    pub fn start(sets: usize, release: &Path) -> Deployment {
+    pub fn start(sets: usize, release: &Path, flags: &[&str]) -> Deployment {
         let mut site = Site::with(Security::TlsAndKeys);
         // The log grows quickly, and snapshots prune it.
         site.flags.extend(["--compress=none", "--segment-size=4MiB", "--replica-log=0"].map(String::from));
-        let mut nodes = Cluster::plan(&site, &vec![3; sets], &[]);
+        let mut nodes = Cluster::plan(&site, &vec![3; sets], flags);
         for node in nodes.iter_mut() {
             node.site.binary = release.into();
             keep_default_election_timeout(node);
@@ -207,6 +207,16 @@ impl Deployment {
         in_parts(&book.acknowledged, |acks| verify_strings(book, acks, &nodes));
         // Also checks the refused writes, which must be absent.
         book.wait_on(self.nodes[0].at);
+    }
+
+    /// Waits until all nodes have a policy that evicts, or all have one that does not.
+    pub fn expect_eviction(&self, evicts: bool) {
+        for node in self.nodes.iter() {
+            wait_for("the eviction policy", || {
+                let policy = node.info("maxmemory_policy");
+                ((policy != "noeviction") == evicts).then_some(()).ok_or(policy)
+            });
+        }
     }
 
     pub fn endpoints(&self) -> Vec<Endpoint> {

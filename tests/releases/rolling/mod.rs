@@ -28,13 +28,15 @@ use crate::support::{
 #[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
 fn a_set_upgrades_node_by_node() {
     let old = release();
-    let mut live = Deployment::start(1, &old);
+    let mut live = Deployment::start(1, &old, &[]);
     upgrade_set(&mut live, 0, &old);
     if live.first_format == 1 {
         open_gate(&mut live, &old);
     } else {
         raise_format(&mut live, &old);
     }
+    // No flag has asked for a cache.
+    live.expect_eviction(false);
     live.verify();
 }
 
@@ -42,7 +44,7 @@ fn a_set_upgrades_node_by_node() {
 #[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
 fn a_cluster_of_two_sets_upgrades_node_by_node() {
     let old = release();
-    let mut live = Deployment::start(2, &old);
+    let mut live = Deployment::start(2, &old, &["--max-memory=1GiB"]);
     upgrade_set(&mut live, 0, &old);
     // Slots move from the upgraded set to the old one, and back.
     live.weigh_second_set(2);
@@ -65,6 +67,7 @@ fn a_cluster_of_two_sets_upgrades_node_by_node() {
             status["format_version"] == FORMAT_VERSION_LATEST
         });
     }
+    live.expect_eviction(true);
     live.verify();
 }
 

@@ -38,7 +38,7 @@ fn a_cluster_upgrades_heals_grows_and_restores_with_every_feature() {
     budget::reserve(9);
     let begun = Instant::now();
     let announce = |phase| println!("== {phase}, after {:.0?}", begun.elapsed());
-    let mut cluster = Deployment::start(2, &release());
+    let mut cluster = Deployment::start(2, &release(), &[]);
     cluster.pause_between_writes(LONG_PAUSE);
     let megabytes = number("EMBERKEEP_TOGETHER_MEGABYTES").unwrap_or(160);
     // Nothing is protected from eviction yet.
