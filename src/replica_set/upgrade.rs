@@ -10,7 +10,7 @@ use tokio::{sync::MutexGuard, time::timeout};
 
 use super::{
     handlers::{PeerHandlers, unable},
-    timing::{FORMAT_MARK_MAX, tick},
+    timing::{FORMAT_MARK_MAX, HELLO_DEADLINE, tick},
     transport::{
         kinds::{CAN_UPGRADE, CAN_UPGRADE_TO, UPGRADE, UPGRADE_TO},
         link::LinkError,
@@ -68,16 +68,21 @@ impl PeerHandlers {
     }
 
     /// Checks the nodes that a founder with data invites. The gate stays closed while the result is held.
+    ///
+    /// A silent node is invited too, so that it delays no other and the verdict names it. It must begin with a copy of the data,
+    /// which it gets only if it reads the format.
     pub(super) async fn admit_all(&self, invited: &BTreeMap<u64, Member>) -> Result<MutexGuard<'_, ()>> {
         let closed = self.gate.lock().await;
-        // The survivors of a recovery have the data, and one that is down must not hold up the others.
+        // The survivors of a recovery have the data.
         let is_recovered =
             self.node.topology().recovery_plan().is_some_and(|plan| plan.id == self.consensus.id());
         if self.format_version() > 1 && self.consensus.others().is_empty() && !is_recovered {
             for member in invited.values() {
                 let address = member.http.parse().map_err(Error::invalid)?;
-                let format_max = self.links.network.format_max(&address, &self.node.names().http).await;
-                self.check_reads(&address, format_max.map_err(unable)?)?;
+                let asked = self.links.network.format_max(&address, &self.node.names().http);
+                if let Ok(Ok(format_max)) = timeout(HELLO_DEADLINE, asked).await {
+                    self.check_reads(&address, format_max)?;
+                }
             }
         }
         Ok(closed)
