@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Node, ReplyExt,
+    Cluster, Node, ReplyExt, Site,
+    security::{ADMIN_KEY, PEER_KEY},
     wait::{TIMEOUT, eventually},
     wire::request,
 };
@@ -14,6 +15,26 @@ fn until_verdict(node: &Node, fields: &Value) {
     node.wait_json(TIMEOUT, "/health", &format!("the verdict {fields}"), |health| {
         fields.as_object().unwrap().iter().all(|(name, value)| health["verdict"][name] == *value)
     });
+}
+
+/// Regression: all members said `ok`.
+#[test]
+fn open_members_warn_while_another_one_has_the_operators_key() {
+    let mut set = Cluster::plan(&Site::new(), &[3], &[]);
+    set.iter_mut().for_each(|node| node.variables.push(("EMBERKEEP_PEER_KEY".into(), PEER_KEY.into())));
+    let mut set = set.start();
+    set.transfer(0);
+    set[2].variables.push(("EMBERKEEP_ADMIN_KEY".into(), ADMIN_KEY.into()));
+    set[2].restart();
+    for node in &set[..2] {
+        node.wait_json(TIMEOUT, "/health", "the warning", |health| {
+            let verdict = &health["verdict"];
+            verdict["level"] == "warn" && verdict.to_string().contains("node2 requires API keys, but node")
+        });
+    }
+    set[2].variables.pop();
+    set[2].restart();
+    set.iter().for_each(|node| until_verdict(node, &json!({ "level": "ok" })));
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub(crate) struct Report {
     pub flags: Values,
     /// The member runs with `--min-write-level one`.
     pub allows_one: bool,
+    /// Clients of the member need an API key. `None`: its release does not report it.
+    pub is_closed: Option<bool>,
     /// The member's `--max-resident`.
     pub max_resident: Option<u64>,
     /// The format version of its data directory.

@@ -97,6 +97,18 @@ impl Facts {
         self.voters.len() / 2 + 1
     }
 
+    /// A warning if one member requires API keys, and another serves the same data without them.
+    pub fn keys_check(&self) -> Option<(Status, String)> {
+        // A new member gets the keys with its copy of the data.
+        let settled = || self.members.keys().filter(|id| self.voters.contains(id) || self.is_remote(**id));
+        let find = |is_closed| {
+            settled().find(|id| self.report(**id).is_some_and(|report| report.is_closed == Some(is_closed)))
+        };
+        let (closed, open) = (self.name(*find(true)?), self.name(*find(false)?));
+        let remedy = "start every member with the same --admin-key-file, and without --insecure-no-auth";
+        Some((Status::Warn, format!("{closed} requires API keys, but {open} does not: {remedy}")))
+    }
+
     /// What is wrong with a member that answers.
     pub fn problem(&self, id: u64) -> Option<String> {
         let report = self.report(id)?;
