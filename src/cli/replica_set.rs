@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
 use emberkeep_client::PeerKey;
 use emberkeep_storage::{
     Components, Fsync,
-    format::file_name::{SNAP_DIR, WAL_DIR},
+    format::file_name::{LOCK, SNAP_DIR, WAL_DIR},
     holds_data,
     ledger::Ledger,
     vfs::{Vfs, memory::MemoryVfs},
@@ -75,6 +75,9 @@ pub(super) fn take_seat(
                     node, run `cluster recover`";
         return Err(Error::new(Code::Unsupported, format!("{what}, dir={}", data_dir.display())));
     }
+    if decision.membership.is_none() && (!peers.members.is_empty() || peers.join.is_some()) {
+        refuse_data_above(vfs, data_dir)?;
+    }
     let healing = Healing::pending(vfs, data_dir, &decision)?;
     healing.iter().try_for_each(|healing| healing.set_aside(vfs, data_dir))?;
     let membership = match decision.membership {
@@ -85,7 +88,6 @@ pub(super) fn take_seat(
             return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
         }
         None => {
-            warn_of_data_above(vfs, data_dir);
             create_dirs(vfs, data_dir).map_err(|e| {
                 Error::new(
                     Code::Io,
@@ -119,7 +121,7 @@ pub(super) fn take_seat(
         name: peers.node_id.clone().unwrap_or_else(|| own_name(&names.http)),
         resp: names.resp.clone(),
         has_data: !is_unused && holds_data(vfs, data_dir).map_err(Error::from_engine)?,
-        limits: Limits::of(&settings.engine),
+        limits: Limits { is_derived: settings.has_derived_limit, ..Limits::of(&settings.engine) },
         sees: BTreeMap::new(),
         set: membership.set.clone(),
     };
@@ -252,16 +254,21 @@ pub(super) fn take_part(
     Ok((driver, Arc::new(members)))
 }
 
-/// With `--peers` the default directory of a node is below that of a single node, whose data would be ignored silently.
-fn warn_of_data_above(vfs: &dyn Vfs, data_dir: &Path) {
+/// With `--peers` or `--join` the default directory of a node is below that of a single node. So a single node that is restarted
+/// with one of these flags would begin without its data.
+fn refuse_data_above(vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
+    let has_data = |dir: &Path| holds_data(vfs, dir).unwrap_or(false);
     let above = data_dir.parent().filter(|dir| dir.ends_with(name::DATA_DIR.trim_start_matches("./")));
-    if let Some(above) = above.filter(|above| holds_data(vfs, above).unwrap_or(false)) {
-        tracing::warn!(
-            "this replica set does not use the data of the single node in {0}; to begin a set with it, empty the \
-             directories of the nodes, and start one of them with --data-dir {0}",
-            above.display()
-        );
+    let Some(above) = above.filter(|above| has_data(above) && !has_data(data_dir)) else { return Ok(()) };
+    // The data belongs to another node if that founds a set with it, or runs.
+    if Decision::load(vfs, above)?.membership.is_some() || matches!(vfs.lock(&above.join(LOCK)), Ok(None)) {
+        return Ok(());
     }
+    Err(Error::invalid(format!(
+        "this node would begin empty, and ignore the data of the single node in {0}: to use that data, first start one node with \
+         --data-dir {0}; to begin without it, give --data-dir a directory elsewhere",
+        above.display()
+    )))
 }
 
 /// Never zero.

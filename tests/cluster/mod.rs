@@ -12,6 +12,7 @@ mod databases;
 mod dev;
 mod failover;
 mod format;
+mod founding;
 mod lease;
 mod locks;
 mod members;
