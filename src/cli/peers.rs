@@ -16,6 +16,7 @@ use crate::{
     config::{PeerSettings, ServerSettings},
     http::Loading,
     name,
+    net::peers::{PUBLIC_KEY_REFUSED, is_public},
     node::{
         Opening,
         error::{Code, Error, Result},
@@ -49,6 +50,17 @@ pub(super) fn keys(settings: &PeerSettings, second_file: Option<&Path>) -> Resul
         (None, Some(_)) => Err(Error::invalid("a second peer key needs a first one: set --peer-key-file")),
         (first, None) => Ok(first),
     }
+}
+
+/// Whether there is a peer key that only the operator knows.
+pub(super) fn is_secret(key: Option<&PeerKey>) -> bool {
+    key.is_some_and(|key| !is_public(key))
+}
+
+/// # Errors
+/// `InvalidArgument` if clients need a key or a password, and the peer key would let anyone bypass it.
+pub(super) fn refuse_public_key(key: Option<&PeerKey>, requires_key: bool) -> Result<()> {
+    if requires_key && key.is_some_and(is_public) { Err(Error::invalid(PUBLIC_KEY_REFUSED)) } else { Ok(()) }
 }
 
 fn read_key(file: Option<&Path>, flag: &str, variable: &str) -> Result<Option<PeerKey>> {
@@ -199,7 +211,8 @@ pub(super) fn opening(
         return Ok(Opening::Replica(primary, None));
     }
     let status = first_contact()?;
-    if let Some(what) = Limits::of(&settings.engine).refusal(status.limits) {
+    let own = Limits { is_derived: settings.has_derived_limit, ..Limits::of(&settings.engine) };
+    if let Some(what) = own.refusal(status.limits) {
         return Err(Error::invalid(what));
     }
     let data_set = status.data_set().map_err(Error::invalid)?;

@@ -21,10 +21,25 @@ const FORWARDED: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"
 /// The lifetime of a challenge.
 const NONCE_LIVES: Duration = Duration::from_secs(30);
 
+/// The default peer key of `compose.yaml`.
+const PUBLIC_KEY: &str = "known-to-everyone";
+pub(crate) const PUBLIC_KEY_REFUSED: &str = "this server requires a key or a password, but the default peer key of compose.yaml is \
+                                             public, and gives access to all data: give all nodes a secret EMBERKEEP_PEER_KEY, \
+                                             such as the output of `openssl rand -hex 32`";
+
+/// Whether this key, or its second one, is no secret.
+pub(crate) fn is_public(key: &PeerKey) -> bool {
+    let public = PeerKey::new(PUBLIC_KEY.as_bytes()).expect("it is long enough");
+    // Equality would also compare the second keys.
+    let prove = |key: &PeerKey| key.prove(Side::Server, own_claim(""));
+    key.alternatives().any(|key| prove(key) == prove(&public))
+}
+
 /// Decides who is a peer.
 #[derive(Debug)]
 pub struct Peers {
     key: Option<PeerKey>,
+    has_public_key: bool,
     /// Signs nonces, so that the server stores none before a peer answers it.
     own_key: PeerKey,
     started: Instant,
@@ -60,7 +75,13 @@ impl Peers {
     /// `key` is the one that all peers have.
     pub fn new(key: Option<PeerKey>) -> Peers {
         let own_key = PeerKey::new(peer::nonce().as_bytes()).expect("a nonce is long enough for a key");
-        Peers { key, own_key, started: Instant::now(), used: Mutex::default() }
+        let has_public_key = key.as_ref().is_some_and(is_public);
+        Peers { key, has_public_key, own_key, started: Instant::now(), used: Mutex::default() }
+    }
+
+    /// Whether anyone can prove to be a peer.
+    pub(crate) fn has_public_key(&self) -> bool {
+        self.has_public_key
     }
 
     /// Judges a request by its `Authorization` and its source address.

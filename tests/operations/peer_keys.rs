@@ -1,15 +1,65 @@
-//! Rotations of the peer key.
+//! Rotations of the peer key, and the refusal of a public one.
 
 use std::fs;
 
 use crate::support::{
     Book, Cluster, Node, Run, Security, Site, Writer,
     endpoint::{ALL, QUORUM},
-    security::PEER_KEY,
+    security::{ADMIN_KEY, PEER_KEY},
     wait::wait_for,
 };
 
 const NEW_KEY: &str = "the-new-peer-key-of-this-test";
+const IS_PUBLIC: &str = "the default peer key of compose.yaml is public";
+
+fn key_of_compose() -> &'static str {
+    let (_, rest) = include_str!("../../compose.yaml").split_once("${EMBERKEEP_PEER_KEY:-").unwrap();
+    rest.split_once('}').unwrap().0
+}
+
+#[test]
+fn a_server_that_requires_keys_does_not_start_with_the_peer_key_of_compose() {
+    let (public, admin) = (("EMBERKEEP_PEER_KEY", key_of_compose()), ("EMBERKEEP_ADMIN_KEY", ADMIN_KEY));
+    let rotating = [("EMBERKEEP_PEER_KEY", NEW_KEY), ("EMBERKEEP_SECOND_PEER_KEY", key_of_compose()), admin];
+    let half_rotated = [public, ("EMBERKEEP_SECOND_PEER_KEY", NEW_KEY), admin];
+    for variables in
+        [&[public, admin][..], &[public, ("EMBERKEEP_REQUIREPASS", "pw")], &rotating, &half_rotated]
+    {
+        Node::new(&[]).with_variables(variables).refused().is(2, &[IS_PUBLIC]);
+    }
+
+    // Only the data says that clients need a password.
+    let mut node = Node::start(&[]);
+    assert_eq!(node.say("CONFIG SET requirepass pw"), "+OK");
+    node.stop();
+    node.with_variables(&[public]).refused().is(2, &[IS_PUBLIC]);
+}
+
+#[test]
+fn the_peer_key_of_compose_stops_working_when_a_password_is_set() {
+    let mut node =
+        Node::new(&["--insecure-no-auth"]).with_variables(&[("EMBERKEEP_PEER_KEY", key_of_compose())]);
+    node.serve();
+    let backup = |dir: &str| {
+        let mut tool = node.site.tool(&format!("backup {} {dir}", node.url()));
+        Run::of(tool.env("EMBERKEEP_PEER_KEY", key_of_compose())).ok()
+    };
+    backup("open").unwrap();
+    assert_eq!(node.say("CONFIG SET requirepass pw"), "+OK");
+    let refused = backup("closed").unwrap_err();
+    assert!(refused.contains(IS_PUBLIC), "{refused}");
+}
+
+/// The password would cut the members off from each other.
+#[test]
+fn a_set_with_the_peer_key_of_compose_refuses_a_password() {
+    let mut set = Cluster::plan(&Site::new(), &[3], &["--insecure-no-auth"]);
+    set.iter_mut()
+        .for_each(|node| node.variables.push(("EMBERKEEP_PEER_KEY".into(), key_of_compose().into())));
+    let set = set.start();
+    let reply = set[set.primary()].say("CONFIG SET requirepass pw");
+    assert!(reply.contains("--peer-key-file"), "{reply}");
+}
 
 #[test]
 fn every_node_stays_connected_through_a_rotation_and_the_old_key_ends_with_it() {

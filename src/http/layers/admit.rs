@@ -12,7 +12,7 @@ use crate::{
         endpoint::Timeout,
         message::{error::Failure, headers},
     },
-    net::peers::Verdict,
+    net::peers::{PUBLIC_KEY_REFUSED, Verdict},
     node::{
         access::Right,
         error::{Code, Error, Result},
@@ -77,6 +77,9 @@ fn check(
     let changes_state = policy.kind.changes_state() || !request.method().is_safe() && peer.is_none();
     headers::check_message(request.version(), map)?;
     match peer {
+        Some(Verdict::Proven(_)) if app.edge.peers.has_public_key() && node.access().requires_key() => {
+            return Err(Error::new(Code::NoPeer, PUBLIC_KEY_REFUSED));
+        }
         // No web page has the peer key, and nodes may connect by any host name. So the checks below are not needed.
         Some(Verdict::Proven(_)) => return Ok(None),
         // An admin's key is accepted too, for backups.
