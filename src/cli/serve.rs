@@ -97,9 +97,11 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     let operator_key = settings.access.operator_key()?;
     let users = config.users.read()?;
     let has_peers = !settings.peers.members.is_empty() || settings.peers.join.is_some();
-    if has_peers && key.is_none() && users.users.get(DEFAULT_USER).is_some_and(|user| !user.is_open()) {
+    let has_password = users.users.get(DEFAULT_USER).is_some_and(|user| !user.is_open());
+    if has_peers && key.is_none() && has_password {
         return Err(Error::invalid(NEEDS_PEER_KEY).into());
     }
+    peers::refuse_public_key(key.as_ref(), operator_key.is_some() || has_password)?;
     let tls = settings.tls.as_ref().map(load_tls).transpose()?;
     let no_threads = |e| Error::new(Code::Io, format!("cannot start threads: {e}"));
     // Waits for signals. The ports have threads of their own.
@@ -235,6 +237,9 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     if is_attached && settings.peers.join.is_some() {
         node.await_cluster();
     }
+    if config.allows_unreplicated {
+        node.topology().allow_unreplicated();
+    }
     let cluster = is_attached.then(|| {
         cluster::start(
             &node,
@@ -246,7 +251,9 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     });
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(config.autoscale.clone()));
-    node.access().configure_users(users, key.is_some())?;
+    node.access().configure_users(users, peers::is_secret(key.as_ref()))?;
+    // The data may require keys too.
+    peers::refuse_public_key(key.as_ref(), node.access().requires_key())?;
     if member.is_none() && node.access().stores_users() {
         // Otherwise a crash right after the startup could undo what clients have seen.
         runtime.block_on(async {

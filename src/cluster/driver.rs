@@ -251,6 +251,9 @@ impl Cluster {
             max_key: settings.max_key_bytes as u64,
             max_value: settings.max_value_bytes as u64,
             format_max: FORMAT_MAX,
+            is_lone: self.members.is_none()
+                && !self.node.topology().allows_unreplicated()
+                && self.node.topology().joined_placement().is_none(),
         })
     }
 

@@ -239,7 +239,7 @@ impl Cluster {
                 return Ok(Reply::Ask(placement.map.nodes(FIRST).to_vec()));
             }
             match request {
-                Request::Join { data_set, nodes, asked, max_key, max_value, format_max } => {
+                Request::Join { data_set, nodes, asked, max_key, max_value, format_max, is_lone } => {
                     let format = self.node.config().format_version();
                     if format >= FORMAT_OPERATIONS && format_max < format {
                         return Err(Error::invalid(too_new(format)));
@@ -249,6 +249,9 @@ impl Cluster {
                     }
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.check_limits(max_key, max_value)?;
+                    if is_lone {
+                        self.check_lone(&data_set)?;
+                    }
                     self.join(&data_set, nodes, &asked).await
                 }
                 Request::Report { number, data_set, nodes, epoch, shortage, failure, reporter } => {
@@ -306,6 +309,21 @@ impl Cluster {
         }
         let what = "all replica sets of a cluster need the same longest key and value";
         Err(Error::invalid(format!("{what}, here={own_key},{own_value} there={max_key},{max_value}")))
+    }
+
+    /// Refuses a single node if keys would move to it from a replicated set. One that is listed only repeats its request.
+    fn check_lone(&self, data_set: &str) -> Result<()> {
+        let placement = self.node.placement();
+        let mut sets = placement.iter().flat_map(|placement| placement.map.sets.values());
+        let is_replicated = self.own_names().len() > 1 || sets.clone().any(|set| set.nodes.len() > 1);
+        if !is_replicated || sets.any(|set| set.data_set == data_set) {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "the cluster replicates its keys, and those that move to a single node would be on one disk only: start three nodes with \
+             --peers and --join; or add this one to a set, with an empty directory, --peers and `cluster add`; or accept that risk \
+             with --allow-unreplicated",
+        ))
     }
 
     async fn join(&self, data_set: &str, nodes: Vec<Advertised>, asked: &Address) -> Result<Reply> {

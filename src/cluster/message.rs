@@ -73,6 +73,9 @@ pub(super) enum Request {
         /// Releases up to 23ada547 omit it.
         #[serde(default)]
         format_max: u16,
+        /// The caller is a new single node without `--allow-unreplicated`.
+        #[serde(default)]
+        is_lone: bool,
     },
     /// Reports the nodes of a set to the first one, and asks for a map that is newer than `epoch`.
     Report {

@@ -220,6 +220,8 @@ settings! {
     /// Answer Redis Cluster clients even while there is a single replica set. Use it to switch clients to that mode
     /// before another set joins
     Replication "redis-cluster", switch(), set |c, is_on| c.server.resp.get_or_insert_default().redis_cluster = is_on;
+    /// Let this node --join without --peers although the cluster replicates its keys. The keys that move here are on one disk only
+    Replication "allow-unreplicated", switch(), field allows_unreplicated: bool = false;
     /// Give up the writes after this LSN, which only this node has, so that it can follow another one. Needed when an
     /// old primary comes back; the error message of the refusal names the LSN. The data is moved to lost/, not
     /// deleted

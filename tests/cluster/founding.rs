@@ -1,6 +1,6 @@
 //! A single node becomes a replica set, and keeps its data.
 
-use std::{fs, process::Command};
+use std::{fs, os::unix::fs::symlink, process::Command};
 
 use crate::support::{Cluster, Node, ReplyExt, Site, endpoint::ONE, wait::wait_for};
 
@@ -55,10 +55,10 @@ fn a_founder_gives_a_copy_to_the_second_node_and_names_the_third_if_that_dies_at
     assert_eq!(set.site.start(&set[0].data_dir, &[]).put("old", b"kept").status, 201);
     set[1..].iter_mut().for_each(Node::spawn);
     // This startup fails after the greeting, so the founder has invited no node yet.
-    fs::write(set.site.path("file"), "").unwrap();
-    set[0].spawn_with(&["--max-resident=64MiB", "--tier-dir=file"]);
-    set[0].says("cannot create the tier");
-    set[0].end();
+    let ledger = set[0].data_dir.join("set");
+    symlink("nowhere", &ledger).unwrap();
+    set[0].refused().is(5, &["cannot open the ledger"]);
+    fs::remove_file(ledger).unwrap();
     set[2].kill();
 
     set[0].serve();

@@ -171,6 +171,34 @@ fn a_lost_set_is_reported_and_can_be_removed_with_its_keys() {
     verify(&cluster, &written);
 }
 
+/// Regression: half of the keys moved to one disk.
+#[test]
+fn a_single_node_joins_a_replicated_cluster_only_if_that_is_allowed() {
+    budget::reserve(4);
+    let set = Cluster::set(&[]);
+    let join = format!("--join={}", set[0].url());
+    let mut lone = set.site.start("lone", &[&join]);
+    lone.says("--allow-unreplicated");
+    assert!(set[set.primary()].status()["cluster"].is_null());
+    assert!(lone.ask("GET", "/readyz", &[], b"").unwrap().ok().is_err());
+
+    lone.set_flags(&[&join, "--allow-unreplicated"]).restart();
+    set.wait_for_slots(&[8192, 8192]);
+    // A node that has joined needs the flag no more.
+    let key = set.key_of_set(2);
+    lone.set_flags(&[&join]).restart();
+    lone.insist("GET", &format!("/v1/keys/{key}"), b"");
+}
+
+#[test]
+fn a_single_node_does_not_join_a_single_first_one_beside_a_replicated_set() {
+    budget::reserve(5);
+    let cluster = Cluster::of(&[1, 3], &[]);
+    let lone = cluster.site.start("lone", &["--join", &cluster[0].url()]);
+    lone.says("--allow-unreplicated");
+    assert_eq!(cluster[0].status()["cluster"]["sets"].as_array().unwrap().len(), 2);
+}
+
 /// It would lose its own data, or bring back deleted keys.
 #[test]
 fn a_set_with_data_of_its_own_does_not_join_and_says_why() {

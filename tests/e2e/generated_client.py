@@ -87,7 +87,7 @@ def check_administration(api: Api) -> None:
     assert api("administration.create_api_key", body=models.ApiKeyRequest("shop", models.ApiKeyRequestRole.READ)).key.startswith("ek_")
     assert [key.name for key in api("administration.list_api_keys").keys] == ["shop"]
     assert api("administration.revoke_api_key", name="shop").revoked == "shop"
-    assert api("cluster.upgrade_format", to=4).format_version == 4
+    assert api("cluster.upgrade_format", to=5).format_version == 5
 
 
 def check_reports(api: Api, document: Any) -> None:
@@ -102,7 +102,8 @@ def check_cluster(site: Site, document: Any) -> None:
     """Uses a set of three members, and a second set of one."""
     ports = [site.port() for _ in range(4)]
     urls = [f"http://127.0.0.1:{port}" for port in ports]
-    flags = [f"--peers {','.join(url for url in urls[:3] if url != own)}" for own in urls[:3]] + [f"--join {urls[0]}"]
+    flags = [f"--peers {','.join(url for url in urls[:3] if url != own)}" for own in urls[:3]]
+    flags.append(f"--join {urls[0]} --allow-unreplicated")
     for node in [site.emberkeep(f"{own} --zone east --election-timeout 4s", port) for own, port in zip(flags, ports, strict=True)]:
         node.says("listening on")
     api = Api(ports[0])

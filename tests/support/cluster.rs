@@ -90,6 +90,10 @@ impl Cluster {
         let join = self.first().map(|first| format!("--join={}", first.url()));
         let (flags, new) = ([flags, join.as_deref().as_slice()].concat(), self.len()..self.len() + size);
         self.nodes.extend(new.clone().map(|node| self.site.node(format!("node{node}"), &flags)));
+        if size == 1 && self.sets.iter().any(|set| set.len() > 1) {
+            // A variable outlasts `set_flags`, and earlier releases ignore it.
+            self.nodes[new.start].variables.push(("EMBERKEEP_ALLOW_UNREPLICATED".into(), "true".into()));
+        }
         self.sets.push(new.clone().collect());
         self.update_peers(self.sets.len() - 1);
         new

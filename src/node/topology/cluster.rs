@@ -71,6 +71,7 @@ pub struct ClusterState {
     placement: RwLock<(Lsn, Option<Arc<Placement>>)>,
     /// The set has to join a cluster. Until then it serves no key.
     is_awaited: AtomicBool,
+    allows_unreplicated: AtomicBool,
     /// The old set of a move has frozen its slots, and this set will have them in a moment.
     is_receiving: AtomicBool,
     /// A flush waits for the end of a move.
@@ -191,6 +192,15 @@ impl Topology {
     /// The [`placement`](Self::placement), unless the set still waits to join its cluster.
     pub(crate) fn joined_placement(&self) -> Option<Arc<Placement>> {
         self.placement().filter(|placement| !placement.is_awaited())
+    }
+
+    /// Lets this node join alone, although the keys that it takes lose their copies.
+    pub(crate) fn allow_unreplicated(&self) {
+        self.cluster.allows_unreplicated.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allows_unreplicated(&self) -> bool {
+        self.cluster.allows_unreplicated.load(Ordering::Relaxed)
     }
 
     /// Serves no key until the set is in a cluster.

@@ -94,7 +94,9 @@ impl Deployment {
                 Role::Member => {}
                 Role::Spare => node.peers = members.clone(),
                 Role::Replica => node.site.flags.push(format!("--replica-of={}", members[0])),
-                Role::SecondSet => node.site.flags.push(format!("--join={}", members[0])),
+                Role::SecondSet => {
+                    node.site.flags.extend([format!("--join={}", members[0]), "--allow-unreplicated".into()])
+                }
             }
         }
         new.clone().for_each(|node| self.start(node, cut.filter(|_| node + 1 == new.end)));
