@@ -2,14 +2,15 @@
 //!
 //! A name is a bare file name inside `<data_dir>/exports`. Its ending selects the format: `.json` for people and `jq`, `.hfs`
 //! for machines (checksummed). Entries are streamed in both directions: memory holds one page of shared entries, or one record.
-//! Values are not compressed. A large collection has several records, which show it at one moment.
+//! Values are not compressed. A large collection has several records.
 //!
 //! Saving writes a temporary file, syncs it, renames it and syncs the directory: a crash leaves
 //! the old file or the new one, and perhaps a temporary file that the next save removes. Loading
 //! reads the file twice: first to verify all of it, then to store it. A damaged file loads
 //! nothing. A large collection is stored in several transactions: clients see it grow, and a crash may leave its beginning.
 //!
-//! An export is not a snapshot: concurrent writes may or may not be in it, and recovery never uses it.
+//! An export is of one moment, because its entries come from a frozen view of the engine. If the view cannot keep that moment,
+//! saving fails. Recovery never uses an export.
 
 mod binary;
 mod elements;
@@ -28,7 +29,7 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Collection, Cursor, Element, Engine, Entry, Key, Moment, UnixMillis,
+    Collection, Element, Engine, Entry, ErrorKind, Key, Moment, UnixMillis,
     limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
     stream::Record as StreamRecord,
     vfs::Vfs,
@@ -50,7 +51,6 @@ pub use self::{
     line::{read_line, write_line},
 };
 use super::{
-    DATABASES,
     directory::create_dirs,
     error::{Code, Error, Result},
 };
@@ -61,8 +61,6 @@ pub const NAME_DEFAULT: &str = "cache.json";
 const NAME_LEN_MAX: usize = 128;
 /// Bytes that a record may have in addition to its key and its value.
 const RECORD_OVERHEAD: u64 = 64 << 10;
-/// Entries per page of the scan. They are shared with the cache, not copied.
-const PAGE: usize = 64;
 
 /// The name of an export: bare, and with one of the two endings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,7 +163,7 @@ impl Exports {
     }
 
     pub(super) fn save(&self, engine: &Engine, name: &ExportName) -> Result<Saved> {
-        // The version comes first in the file, and only the whole scan shows that there is no collection.
+        // The version comes first in the file, and only the last entry shows that there is no collection.
         match self.save_as(engine, name, Version::Strings) {
             Err(error) if error.code() == Code::NeedsUpgrade => {
                 self.save_as(engine, name, Version::Collections)
@@ -275,41 +273,28 @@ pub fn check(vfs: &dyn Vfs, path: &Path) -> Result<Option<(&'static str, u64)>> 
     Ok(Some((what, keys)))
 }
 
-/// Calls `each` for every entry that has not expired.
+/// Calls `each` for every entry, as it was when the call began.
 fn entries(engine: &Engine, each: &mut Visit<'_>) -> Result<()> {
-    for database in 0..DATABASES {
-        // A scan visits the entries of all databases, so empty databases are skipped.
-        if engine.count(database).map_err(Error::from_engine)? > 0 {
-            entries_of(engine, database, each)?;
+    let unfrozen = |error: emberkeep_storage::Error| match error.kind() {
+        ErrorKind::Overloaded | ErrorKind::Conflict => {
+            Error::new(Code::Overloaded, format!("nothing was saved, try again: {error}"))
         }
-    }
-    Ok(())
-}
-
-fn entries_of(engine: &Engine, database: u16, each: &mut Visit<'_>) -> Result<()> {
-    let all = Key { namespace: database, bytes: b"" };
-    let mut next = Some(Cursor::START);
-    while let Some(cursor) = next {
-        let page = engine.scan(cursor, all, PAGE).wait().map_err(Error::from_engine)?;
-        if page.next.is_some_and(Cursor::is_restart) {
-            return Err(Error::new(Code::Recovering, "this node has reloaded its data meanwhile: try again"));
-        }
+        _ => Error::from_engine(error),
+    };
+    let mut view = engine.freeze().map_err(Error::from_engine)?;
+    while let Some(page) = view.next_page().map_err(unfrozen)? {
         let moment = engine.moment();
-        for entry in engine.load_each(page.entries) {
-            let entry = entry.map_err(Error::from_engine)?;
-            if entry.deadline().is_none_or(|at| at > moment.engine_now()) {
-                items_of(&entry, moment, each)?;
-            }
+        for entry in engine.load_each(page) {
+            items_of(&entry.map_err(Error::from_engine)?, view.now(), moment, each)?;
         }
-        next = page.next;
     }
     Ok(())
 }
 
-fn items_of(entry: &Entry, moment: Moment, each: &mut Visit<'_>) -> Result<()> {
+fn items_of(entry: &Entry, now: UnixMillis, moment: Moment, each: &mut Visit<'_>) -> Result<()> {
     let Key { namespace: database, bytes: key } = entry.key();
     let deadline = entry.deadline().map(|deadline| moment.to_system(deadline));
-    let Some(collection) = entry.collection(moment.engine_now()) else {
+    let Some(collection) = entry.collection(now) else {
         let value = entry.value().map_err(Error::from_engine)?;
         let content_type = entry.content_type().map(Cow::Borrowed);
         let (key, value) = (Cow::Borrowed(key), Cow::Borrowed(&*value));
