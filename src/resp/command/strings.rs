@@ -9,7 +9,7 @@ use super::{
     options::Words,
 };
 use crate::{
-    node::{Condition, Entry},
+    node::{Condition, Entry, Expiry, UnixMillis, transaction::Write},
     resp::{
         fail::{Done, Fail},
         long_values::{DueStrings, UNCOPIED_MIN, write_string},
@@ -114,13 +114,14 @@ struct SetOptions<'a> {
     expiry: Option<(Unit, &'a [u8])>,
     keeps_ttl: bool,
     gives_old: bool,
+    content_type: Option<&'a str>,
 }
 
 impl<'a> SetOptions<'a> {
     /// The condition, if the old value does not matter. The command is then a single write.
     fn condition_only(&self) -> Option<Condition<'static>> {
         match self.when {
-            _ if self.gives_old || self.keeps_ttl => None,
+            _ if self.gives_old || self.keeps_ttl || self.content_type.is_some() => None,
             When::Always => Some(Condition::Always),
             When::Absent => Some(Condition::Absent),
             When::Present => Some(Condition::Present),
@@ -149,6 +150,10 @@ impl<'a> SetOptions<'a> {
                 w => match Unit::of_option(w) {
                     Some(unit) if !options.keeps_ttl && !other_unit(unit) => {
                         options.expiry = Some((unit, words.value()?));
+                    }
+                    None if is(w, "MEDIATYPE") => {
+                        options.content_type =
+                            Some(str::from_utf8(words.value()?).map_err(|_| Fail::SYNTAX)?);
                     }
                     _ => return Err(Fail::SYNTAX),
                 },
@@ -185,7 +190,12 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
         if options.keeps_ttl {
             deadline = keys.deadline(key).flatten();
         }
-        keys.set(key, value, deadline);
+        match options.content_type {
+            Some(content_type) if !keys.has_passed(deadline) => {
+                set_typed(keys, key, value, content_type, deadline);
+            }
+            _ => keys.set(key, value, deadline),
+        }
     }
     match (options.gives_old, happens) {
         (true, _) => reply.bulk_or_nil(old.as_deref()),
@@ -193,6 +203,22 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
         (false, false) => reply.nil(),
     }
     Ok(())
+}
+
+/// Writes a string with the `Content-Type` that HTTP returns for it.
+fn set_typed(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    value: &[u8],
+    content_type: &str,
+    deadline: Option<UnixMillis>,
+) {
+    let expiry = Expiry::from(deadline.map(|at| keys.moment().to_engine(at)));
+    keys.tx.put(keys.key(key), &Write { content_type: Some(content_type), expiry, ..Write::new(value) });
+    keys.event("set", key);
+    if deadline.is_some() {
+        keys.event("expire", key);
+    }
 }
 
 pub fn setnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {

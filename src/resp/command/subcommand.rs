@@ -153,6 +153,7 @@ pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
         row("ENCODING", 3, "<key>", "Returns how a value is stored.").on_key(KeyUse::Inspect),
         row("FREQ", 3, "<key>", "Returns a count of recent uses.").on_key(KeyUse::Inspect),
         row("IDLETIME", 3, "<key>", "Returns the seconds since the last use.").on_key(KeyUse::Inspect),
+        row("MEDIATYPE", 3, "<key>", "Returns the Content-Type of a string, if it has one.").on_key(KeyUse::Read),
         row("REFCOUNT", 3, "<key>", "Returns 1: values are not shared.").on_key(KeyUse::Inspect),
     ]),
     ("PUBSUB", &[

@@ -139,9 +139,9 @@ fn commands_and_subcommands_have_the_key_specifications_of_valkey() {
         .filter(|name| !["pfcount", "sunsubscribe", "sentinel"].iter().any(|known| name.starts_with(known)))
     {
         // These are from Redis 8, or our own.
-        if "delex digest increx xackdel xdelex xnack import importbatch"
+        if "delex digest increx xackdel xdelex xnack import importbatch object|mediatype"
             .split(' ')
-            .any(|own| name.split('|').next() == Some(own))
+            .any(|own| name == own || name.split('|').next() == Some(own))
         {
             continue;
         }

@@ -74,6 +74,11 @@ fn check_samples(args: Args<'_>) -> Done {
 
 pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let word = &args[1];
+    if args.len() == 3 && is(word, "MEDIATYPE") {
+        let string = keys.entry(&args[2]).filter(|entry| entry.data_type().is_none());
+        reply.bulk_or_nil(string.as_ref().and_then(Entry::content_type).map(str::as_bytes));
+        return Ok(());
+    }
     if args.len() != 3 || !["ENCODING", "REFCOUNT", "FREQ", "IDLETIME"].iter().any(|name| is(word, name)) {
         return other_subcommand("OBJECT", args, reply);
     }
