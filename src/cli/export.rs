@@ -9,7 +9,11 @@ use std::{
 
 use clap::{Args as ClapArgs, ValueEnum};
 
-use super::{exit::Failed, import::password, url::RedisPort};
+use super::{
+    exit::Failed,
+    import::{one_of, password, print_omissions},
+    url::RedisPort,
+};
 use crate::{
     config::units::{show_bytes, show_span},
     name,
@@ -17,27 +21,28 @@ use crate::{
     tool::{
         api_key,
         export::{self, Dialect, Exported, Format, Options},
+        import::omissions::Omission,
     },
 };
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
-  0 everything is in the file
-  1 the file was written, but keys may be missing: the source is a replica without a primary, or a part of a cluster;
-    or a very large list kept changing
+  0 everything is in the file, and each replica set is of one moment, except what --allow names
+  1 the file was written, but it has an omission that --allow does not name; or keys may be missing, because the
+    source is a replica without a primary or a part of a cluster, or a very large list kept changing during a scan
   2 wrong usage
   5 the server cannot be reached or is not emberkeep, or the file cannot be written: an existing file is unchanged
 ";
 
 pub(super) const ABOUT: &str = "\
-Copies all keys of all databases of a running emberkeep into a file, with their values and expiries. From any node of a cluster it copies the whole cluster.
+Copies all keys of all databases of a running emberkeep into a file, with their values, expiries and content types. An .rdb file also has the function libraries. From any node of a cluster it copies the whole cluster.
 
 redis-server and valkey-server load an .rdb file as their dump.rdb; if fields of hashes have TTLs, Valkey needs \
 --format valkey. An .ndjson file has one JSON object per line. \
 `emberkeep import` reads both.
 
-The server can be in use during the export: a key that changes meanwhile has its old or its new value in the file. \
-A hash, set or sorted set above 64 MiB may have elements of both. The file gets its name when it is complete.";
+The server can be in use during the export: the file shows each replica set at one moment. That needs an admin key, and \
+room beside the file for a second copy of one set. Otherwise the keys are scanned. The file gets its name when it is complete.";
 
 /// The flags of `export`.
 #[derive(Debug, ClapArgs)]
@@ -54,6 +59,9 @@ pub(super) struct ExportFlags {
     /// In a cluster, copy only the keys of the node's own replica set
     #[arg(long)]
     one_set: bool,
+    /// Exit with 0 despite these omissions, separated by commas: function libraries, and a scan in place of one moment
+    #[arg(long, value_name = "OMISSIONS", value_delimiter = ',', value_parser = one_of(&[Omission::Functions, Omission::Scan]))]
+    allow: Vec<Omission>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -67,14 +75,17 @@ enum FormatFlag {
 }
 
 pub(super) fn run(flags: ExportFlags) -> Result<ExitCode, Failed> {
-    let one_set = flags.one_set;
+    let (one_set, allowed) = (flags.one_set, flags.allow.clone());
     let dialect = if let Some(FormatFlag::Valkey) = flags.format { Dialect::Valkey } else { Dialect::Redis };
-    let (Exported { keys, bytes, elapsed }, doubt) =
+    let (Exported { keys, bytes, elapsed }, doubt, omissions) =
         export::run_on(&flags.into_options(password()?)?, one_set, dialect)?;
     let took = show_span(Duration::from_millis(elapsed.as_millis() as u64));
     // Stdout may be the export itself.
     writeln!(io::stderr(), "{}: exported {keys} keys, {}, in {took}", name::PRODUCT, show_bytes(bytes)).ok();
-    let Some(doubt) = doubt else { return Ok(ExitCode::SUCCESS) };
+    let are_allowed = print_omissions(&omissions, &allowed);
+    let Some(doubt) = doubt else {
+        return Ok(if are_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+    };
     writeln!(io::stderr(), "{}: the export may be incomplete: {doubt}", name::PRODUCT).ok();
     Ok(ExitCode::FAILURE)
 }

@@ -29,7 +29,7 @@ Exit codes:
 pub(super) const ABOUT: &str = "\
 Returns from emberkeep to a running Redis or Valkey, with a pause of writes. Run it with --stop-writes, and then with --copy.
 
-The copy replaces all keys and functions of Redis, includes jobs that --redeliver has not delivered, and is compared with \
+The copy replaces all keys and functions of Redis, includes popped jobs that may not have been delivered, and is compared with \
 emberkeep. It lifts the fence that `import --cut-over` has left. Until it is complete, --abort resumes the writes of emberkeep.";
 
 /// The flags of `go-back`.

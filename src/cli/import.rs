@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use clap::Args as ClapArgs;
+use clap::{
+    Args as ClapArgs,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
 use emberkeep_client::Address as Place;
 
 use super::{exit::Failed, url::RedisPort};
@@ -21,21 +24,22 @@ use crate::{
             self, Options,
             address::Address,
             follow::{self, Step, seed::Seed, shards::SENTINEL_PASSWORD},
+            omissions::{Omission, Omissions},
             origin::Origin,
         },
     },
 };
 
 const STATE: &str = "emberkeep-import.state";
-/// Exit code: the target refused or evicted some keys.
+/// Exit code: the copy is incomplete.
 const PARTLY: u8 = 1;
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
-  0 everything that can be copied was copied; after --cut-over, the source also takes no more writes
-  1 incomplete: the target refused some keys, or evicted some during the import; or the source is a
-    replica without a primary, or serves only some slots; or --verify has found differences; or the
-    import that --follow served was aborted
+  0 the target has everything, except what --allow names; after --cut-over, the source also takes no more writes
+  1 incomplete: there is an omission that --allow does not name; or the target refused some keys, or evicted
+    some during the import; or the source is a replica without a primary, or serves only some slots; or
+    --verify has found differences; or the import that --follow served was aborted
   2 wrong usage, or the state file belongs to another import
   5 a server cannot be reached or refuses: the same command continues from the state file;
     or the target is not emberkeep: nothing was written; or the file cannot be read to its end
@@ -44,10 +48,10 @@ Exit codes:
 
 pub(super) const ABOUT: &str = "\
 Copies the strings, hashes, lists, sets, sorted sets and streams of a Redis-compatible server, or of a file, into a \
-running emberkeep, with their TTLs. Databases keep their numbers. The types of modules are counted and skipped.
+running emberkeep, with their TTLs and the function libraries. Databases keep their numbers.
 
 Both servers can be in use during the import. A key that is in the source from the beginning to the end is copied. A key \
-that the target has already is not changed, unless --overwrite is given. If the import is interrupted, the same command \
+that the target has already is compared and not changed, unless --overwrite is given. If the import is interrupted, the same command \
 continues where it stopped.
 
 To switch without losing a write, use --follow, then --verify and --cut-over while that runs.
@@ -63,7 +67,7 @@ const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
 /// The flags of `import`.
 #[derive(Debug, ClapArgs)]
-#[command(group = clap::ArgGroup::new("step").conflicts_with_all(["db", "pattern", "overwrite", "rate", "retries", "state", "json"]))]
+#[command(group = clap::ArgGroup::new("step").conflicts_with_all(["db", "pattern", "overwrite", "allow", "rate", "retries", "state", "json"]))]
 pub(super) struct ImportFlags {
     /// Source: a server as redis://[user:password@]host[:port][/db], a file, or - for stdin. Other users of this
     /// machine can see a password on the command line: set REDISCLI_AUTH instead, as for redis-cli (with a user:
@@ -83,6 +87,10 @@ pub(super) struct ImportFlags {
     /// Replace the value of a key that the target has already
     #[arg(long)]
     overwrite: bool,
+    /// Exit with 0 despite these omissions, separated by commas: existing keys that differ, keys of types that emberkeep
+    /// lacks, function libraries, and the protections of BLESS
+    #[arg(long, value_name = "OMISSIONS", value_delimiter = ',', value_parser = one_of(&OMISSIONS))]
+    allow: Vec<Omission>,
     /// Maximum number of keys per second [default: no limit]
     #[arg(long, value_name = "KEYS", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
@@ -115,6 +123,30 @@ pub(super) struct ImportFlags {
     max_pause: Option<Duration>,
     #[command(flatten)]
     nodes: RedisNodes,
+}
+
+/// The omissions that an import can have.
+const OMISSIONS: [Omission; 4] =
+    [Omission::Differences, Omission::Types, Omission::Functions, Omission::Protections];
+
+/// Parses the name of one of these omissions.
+pub(super) fn one_of(kinds: &'static [Omission]) -> impl TypedValueParser<Value = Omission> {
+    PossibleValuesParser::new(kinds.iter().map(|kind| kind.name())).map(move |name: String| {
+        *kinds.iter().find(|kind| kind.name() == name).expect("it is a possible value")
+    })
+}
+
+/// Prints all omissions, and returns whether each is allowed.
+pub(super) fn print_omissions(omissions: &Omissions, allowed: &[Omission]) -> bool {
+    let mut are_allowed = true;
+    for (kind, message) in omissions.messages() {
+        let is_allowed = allowed.contains(&kind);
+        let remedy =
+            if is_allowed { String::new() } else { format!("; to accept that, add --allow {}", kind.name()) };
+        writeln!(io::stderr(), "{}: {message}{remedy}", crate::name::PRODUCT).ok();
+        are_allowed &= is_allowed;
+    }
+    are_allowed
 }
 
 fn parse_pause(text: &str) -> Result<Duration> {
@@ -161,7 +193,7 @@ impl RedisNodes {
 }
 
 pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
-    let (json, nodes) = (flags.json, flags.nodes.clone());
+    let (json, nodes, allowed) = (flags.json, flags.nodes.clone(), flags.allow.clone());
     let steps = [
         (flags.follow, Step::Follow { recopies: flags.recopy }),
         (flags.verify, Step::Verify),
@@ -173,8 +205,11 @@ pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
         return switch(step, &options, nodes);
     }
     let unfinished = import::interrupt::Unfinished::deleted_at_signal(&options)?;
-    let (report, doubt) = import::run_with_doubt(&options, unfinished)?;
-    let text = if json { format!("{}\n", report.json()) } else { report.text() };
+    let (report, doubt, omissions) = import::run_with_doubt(&options, unfinished)?;
+    let mut data = report.json();
+    data["whole"] = (report.is_whole() && doubt.is_none() && omissions.is_empty()).into();
+    data["omissions"] = serde_json::json!(omissions);
+    let text = if json { format!("{data}\n") } else { report.text() };
     // A closed stdout does not change the exit code.
     io::stdout().write_all(text.as_bytes()).ok();
     if report.counts.keys() == 0 {
@@ -183,7 +218,12 @@ pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
     if let Some(why) = &doubt {
         writeln!(io::stderr(), "{}: the import may be incomplete: {why}", crate::name::PRODUCT).ok();
     }
-    Ok(if report.is_whole() && doubt.is_none() { ExitCode::SUCCESS } else { ExitCode::from(PARTLY) })
+    let has_failed = report.counts.refused > 0 || report.counts.evicted > 0 || doubt.is_some();
+    Ok(if print_omissions(&omissions, &allowed) && !has_failed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(PARTLY)
+    })
 }
 
 fn switch(step: Step, options: &Options, nodes: RedisNodes) -> Result<ExitCode, Failed> {

@@ -12,6 +12,7 @@
 //! 23 of Redis      listpack of { field, value, deadline or 0 }
 //! 24, 25 of Redis  u64 earliest deadline, then as 22 and 23     24: deadlines count from 1 at the earliest
 //! 15, 19, 21, 26, 27  see `stream`
+//! 29-32 of Redis   see `template`
 //! ```
 //!
 //! Here the deadline of an [`Element`] is in milliseconds since 1970.
@@ -24,6 +25,7 @@ use super::{
     packed::{Layout, PACKED_LEN, Packed},
     stream,
     string::{self, array, read_length, write_length, wrong},
+    template::{self, Fields, Templates},
 };
 
 /// The encoding of a hash with field deadlines. Redis and Valkey cannot read each other's.
@@ -57,7 +59,7 @@ fn type_of(kind: u8, dialect: Dialect) -> Option<DataType> {
         2 | 11 | 20 => Some(DataType::Set),
         3 | 5 | 12 | 17 => Some(DataType::SortedSet),
         4 | 9 | 13 | 16 | 22 => Some(DataType::Hash),
-        23..=25 if dialect == Dialect::Redis => Some(DataType::Hash),
+        23..=25 | 29..=32 if dialect == Dialect::Redis => Some(DataType::Hash),
         15 | 19 | 21 => Some(DataType::Stream),
         26 | 27 if dialect == Dialect::Redis => Some(DataType::Stream),
         _ => None,
@@ -73,6 +75,8 @@ pub(crate) struct Decoder {
     left: u64,
     packed: Option<Packed>,
     stream: Option<Box<stream::Decoder>>,
+    /// Set for a hash with a template.
+    fields: Option<Box<Fields>>,
     len_max: u64,
     skipped_len: Option<u64>,
     name: Vec<u8>,
@@ -88,10 +92,23 @@ impl Decoder {
         input: &mut impl Read,
         len_max: u64,
     ) -> io::Result<Option<Decoder>> {
+        Decoder::begin_with(kind, dialect, &Templates::default(), input, len_max)
+    }
+
+    /// As [`begin`](Self::begin), in a file that has these templates.
+    pub(super) fn begin_with(
+        kind: u8,
+        dialect: Dialect,
+        templates: &Templates,
+        input: &mut impl Read,
+        len_max: u64,
+    ) -> io::Result<Option<Decoder>> {
         let Some(data_type) = type_of(kind, dialect) else { return Ok(None) };
         let stream = stream::version(kind)
             .map(|version| stream::Decoder::begin(version, input, len_max).map(Box::new))
             .transpose()?;
+        let fields = template::KINDS.contains(&kind).then(|| Fields::begin(kind, templates, input));
+        let fields = fields.transpose()?.map(Box::new);
         let earliest = if matches!(kind, 24 | 25) { u64::from_le_bytes(array(input)?) } else { 1 };
         let form = match kind {
             1 | 2 | 4 | 5 => Form::Plain,
@@ -112,6 +129,7 @@ impl Decoder {
             left,
             packed: None,
             stream,
+            fields,
             len_max,
             skipped_len: None,
             name,
@@ -127,10 +145,28 @@ impl Decoder {
 
     /// The next element; `None` at the end of the value.
     pub(crate) fn next(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
+        if self.fields.is_some() {
+            return self.next_field(input);
+        }
         if self.stream.is_none() {
             return self.next_plain(input);
         }
         self.stream.as_mut().map_or(Ok(None), |stream| stream.next(input))
+    }
+
+    fn next_field(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
+        while let Some(fields) = &mut self.fields
+            && let Some(field) = fields.next(input, self.len_max)?
+        {
+            match field {
+                Ok([name, value]) => {
+                    (self.name, self.value) = (name, value);
+                    return Ok(Some(Element::field(&self.name, &self.value)));
+                }
+                Err(len) => self.skipped_len = Some(len),
+            }
+        }
+        Ok(None)
     }
 
     fn next_plain(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
@@ -294,6 +330,11 @@ impl Encoder {
         self.stream.iter_mut().for_each(|stream| stream.is_old = true);
     }
 
+    /// Writes a stream for the few releases whose listpacks have shorter lengths.
+    pub(crate) fn use_short_lengths(&mut self) {
+        self.stream.iter_mut().for_each(|stream| stream.has_short_lengths = true);
+    }
+
     pub(crate) fn count(&mut self, element: &Element<'_>) {
         self.len += 1;
         self.earliest = self.earliest.into_iter().chain(element.deadline).min();
@@ -446,7 +487,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_corrupted_packed_string_causes_no_panic(
-            kind in 9u8..24,
+            kind in 9u8..33,
             sample in prop::sample::select(&[ZIPLIST, LISTPACK, TRIPLE][..]),
             changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 1..3),
         ) {

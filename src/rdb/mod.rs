@@ -7,7 +7,8 @@
 //!   fb length length             the number of its keys, and of those that expire
 //!   fd i32 | fc i64              the expiry time of the next key: seconds or milliseconds since 1970
 //!   f9 u8 | f8 length            the access count or the idle time of the next key
-//!   fa string string             a property of the file
+//!   fa string string             a property of the file; ours also give the content type of the next key
+//!   f1, f2                       Redis: the next key is never evicted; a template of hashes
 //!   f7, f5, f4                   data of modules, functions, slots
 //!   f3                           Redis: data of modules about the next key. Valkey: an unfinished slot migration
 //!   u8 string value              a type, a key, and its value; type 0 is a string
@@ -37,9 +38,10 @@ mod reader;
 mod skip;
 mod stream;
 pub mod string;
+mod template;
 mod writer;
 
-pub(crate) use self::reader::APPEND_ONLY;
+pub(crate) use self::{reader::APPEND_ONLY, skip::TIMED_SET};
 pub use self::{
     reader::{Entry, Reader, Value},
     writer::Writer,
@@ -48,7 +50,12 @@ pub use self::{
 /// The type of a string.
 pub const STRING: u8 = 0;
 
+/// The property that holds the content type of the next key. Redis and Valkey ignore it.
+const CONTENT_TYPE: &str = "emberkeep-content-type";
+
 // Opcodes, in the place of a type.
+const NO_EVICT: u8 = 0xf1;
+const HASH_TEMPLATE: u8 = 0xf2;
 const KEY_META: u8 = 0xf3;
 const SLOT_INFO: u8 = 0xf4;
 const FUNCTION: u8 = 0xf5;

@@ -75,13 +75,19 @@ impl Packed {
 }
 
 /// The entries of a listpack that is being written.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Listpack {
     bytes: Vec<u8>,
     count: usize,
+    has_short_lengths: bool,
 }
 
 impl Listpack {
+    /// A length that just fills its bytes takes one byte more, unless `has_short_lengths`. A server may crash on the other form.
+    pub(super) fn new(has_short_lengths: bool) -> Listpack {
+        Listpack { bytes: Vec::new(), count: 0, has_short_lengths }
+    }
+
     pub(super) fn number(&mut self, number: i64) {
         match number {
             0..0x80 => self.push(&[number as u8], &[]),
@@ -103,8 +109,7 @@ impl Listpack {
         let len = header.len() + data.len();
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(data);
-        // As Redis 8.8 and Valkey 9.1. Older releases take a byte more for 2^14 - 1 and 2^21 - 1, and no form suits both.
-        let last = len.ilog2() / 7;
+        let last = (len + usize::from(len > 0x7f && !self.has_short_lengths)).ilog2() / 7;
         self.bytes.extend(
             (0..=last).rev().map(|at| (len >> (7 * at)) as u8 & 0x7f | if at == last { 0 } else { 0x80 }),
         );

@@ -34,8 +34,8 @@ pub(crate) fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
 pub(crate) fn open(payload: &[u8]) -> Option<(&[u8], Dialect)> {
     let (body, &[low, high, crc @ ..]) = payload.split_last_chunk::<FOOTER_LEN>()?;
     let dialect = match u16::from_le_bytes([low, high]) {
-        // Redis up to 8.10, and Valkey up to 9.2.
-        ..=15 => Dialect::Redis,
+        // Redis up to 8.12, and Valkey up to 9.2.
+        ..=17 => Dialect::Redis,
         VALKEY_VERSION..=81 => Dialect::Valkey,
         _ => return None,
     };

@@ -5,12 +5,13 @@ use std::io::{self, Read};
 use emberkeep_storage::{DataType, Element};
 
 use super::{
-    AUX, END, EXPIRES_MS, EXPIRES_SECONDS, FREQUENCY, FUNCTION, IDLE, KEY_META, MODULE_AUX, RESIZE_DB,
-    SELECT_DB, SLOT_INFO, STRING,
+    AUX, CONTENT_TYPE, END, EXPIRES_MS, EXPIRES_SECONDS, FREQUENCY, FUNCTION, HASH_TEMPLATE, IDLE, KEY_META,
+    MODULE_AUX, NO_EVICT, RESIZE_DB, SELECT_DB, SLOT_INFO, STRING,
     checksum::Summed,
     collection::{Decoder, Dialect},
     skip,
     string::{self, array, read_length, wrong},
+    template::{self, Templates},
 };
 
 /// The first version with a checksum.
@@ -19,9 +20,11 @@ const SUMMED_SINCE: u32 = 5;
 const MARK_LEN: usize = 40;
 /// The type of a string that was skipped because of its length.
 const TOO_LONG: &str = "long string";
-/// The longest function library whose name is read, and the most names that are kept.
-const LIBRARY_LEN_MAX: u64 = 1 << 20;
-const LIBRARIES_MAX: usize = 100;
+/// Longer properties are skipped. A content type has at most this length.
+const PROPERTY_LEN_MAX: u64 = 255;
+/// Why a file of Valkey 9.2 that begins with `VCS` is not read.
+const COMPRESSED: &str =
+    "Valkey has compressed it as a whole: send it CONFIG SET rdbcompression yes, and save again";
 /// The most bytes of all libraries that are loaded, however long a value may be.
 const CODES_BYTES_MAX: u64 = 16 << 20;
 /// Why no part of an append-only file is read.
@@ -44,9 +47,15 @@ pub struct Reader<R> {
     reads_collections: bool,
     /// The decoder of the last entry, if that is a collection.
     collection: Option<Decoder>,
-    libraries: Vec<Vec<u8>>,
-    /// Set if commands may follow the file: the code of the libraries that were not taken yet.
-    codes: Option<Vec<Vec<u8>>>,
+    templates: Templates,
+    /// The content type of the last entry.
+    content_type: Option<String>,
+    /// Redis never evicts the last entry.
+    is_protected: bool,
+    /// Commands may follow the file.
+    is_base: bool,
+    /// The code of the libraries that were not taken yet.
+    codes: Vec<Vec<u8>>,
     /// The memory of `codes`.
     codes_bytes: u64,
 }
@@ -77,10 +86,13 @@ impl<R: Read> Reader<R> {
     /// Reads the header. `input` should be buffered, because the reads are small.
     ///
     /// # Errors
-    /// `InvalidData` if this is not a dump file, and the errors of `input`.
+    /// `InvalidData` if this is not a dump file, `Unsupported` if Valkey has compressed it, and the errors of `input`.
     pub fn new(input: R) -> io::Result<Reader<R>> {
         let mut input = Summed::new(input);
         let header: [u8; 9] = array(&mut input).map_err(|e| placed(e, 0))?;
+        if header.starts_with(b"VCS") {
+            return Err(unsupported(COMPRESSED));
+        }
         let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         let version = version.ok_or_else(|| wrong("it is not a dump file of Redis"))?;
@@ -95,8 +107,11 @@ impl<R: Read> Reader<R> {
             is_over: false,
             reads_collections: false,
             collection: None,
-            libraries: Vec::new(),
-            codes: None,
+            templates: Templates::default(),
+            content_type: None,
+            is_protected: false,
+            is_base: false,
+            codes: Vec::new(),
             codes_bytes: 0,
         })
     }
@@ -106,20 +121,30 @@ impl<R: Read> Reader<R> {
         self.value_len_max = len_max;
     }
 
-    /// Reads the base of a stream of commands, such as an append-only file: keeps functions, and leaves what follows the end unread.
+    /// Reads the base of a stream of commands, such as an append-only file: leaves what follows the end unread.
     pub(crate) fn read_as_base(&mut self) {
-        self.codes = Some(Vec::new());
+        self.is_base = true;
     }
 
-    /// The code of the function libraries of a base, since the last call.
+    /// The code of the function libraries since the last call.
     pub(crate) fn take_codes(&mut self) -> Vec<Vec<u8>> {
         self.codes_bytes = 0;
-        self.codes.as_mut().map(std::mem::take).unwrap_or_default()
+        std::mem::take(&mut self.codes)
     }
 
-    /// The names of the function libraries so far.
-    pub(crate) fn libraries(&self) -> &[Vec<u8>] {
-        &self.libraries
+    /// The code of the function libraries that were not taken yet.
+    pub(crate) fn codes(&self) -> &[Vec<u8>] {
+        &self.codes
+    }
+
+    /// The content type of the last entry.
+    pub(crate) fn content_type(&self) -> Option<&str> {
+        self.content_type.as_deref()
+    }
+
+    /// Whether `BLESS` has protected the last entry from eviction.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.is_protected
     }
 
     /// The length of a string of the last entry that was too long.
@@ -155,6 +180,7 @@ impl<R: Read> Reader<R> {
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         while self.next_element()?.is_some() {}
         (self.collection, self.skipped_len) = (None, None);
+        (self.content_type, self.is_protected) = (None, false);
         let mut expires = None;
         while !self.is_over {
             let begin = self.input.offset;
@@ -181,33 +207,32 @@ impl<R: Read> Reader<R> {
             [IDLE] => skip::lengths(input, 1)?,
             [FREQUENCY] => string::skip_bytes(input, 1)?,
             [AUX] => {
-                let mut short = || string::read_or_skip(input, 64, u64::MAX).map(Result::unwrap_or_default);
+                let mut short =
+                    || string::read_or_skip(input, PROPERTY_LEN_MAX, u64::MAX).map(Result::unwrap_or_default);
                 let (name, value) = (short()?, short()?);
-                if matches!(&*name, b"aof-base" | b"aof-preamble") && value != b"0" && self.codes.is_none() {
+                if matches!(&*name, b"aof-base" | b"aof-preamble") && value != b"0" && !self.is_base {
                     return Err(unsupported(APPEND_ONLY));
                 }
+                if name == CONTENT_TYPE.as_bytes() {
+                    self.content_type = Some(String::from_utf8_lossy(&value).into_owned());
+                }
             }
+            [NO_EVICT] if !self.is_valkey => self.is_protected = true,
+            [HASH_TEMPLATE] if !self.is_valkey => self.templates.read(input)?,
             [KEY_META] if self.is_valkey => {
                 return Err(unsupported(
                     "it was saved during a slot migration, and holds only a part of those slots",
                 ));
             }
             [KEY_META] => skip::key_metadata(input)?,
-            [FUNCTION] if let Some(codes) = &mut self.codes => {
+            [FUNCTION] => {
                 let max = CODES_BYTES_MAX;
                 let room = max
                     .checked_sub(self.codes_bytes)
                     .ok_or_else(|| wrong(format!("it has too many functions, bytes_max={max}")))?;
                 let code = string::read(input, room)?;
                 self.codes_bytes += code.len() as u64 + 64;
-                codes.push(code);
-            }
-            [FUNCTION] => {
-                let code = string::read_or_skip(input, LIBRARY_LEN_MAX, u64::MAX)?.unwrap_or_default();
-                let mut words = code[..code.len().min(200)].split(u8::is_ascii_whitespace);
-                self.libraries
-                    .push(words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or(b"?").to_vec());
-                self.libraries.truncate(LIBRARIES_MAX);
+                self.codes.push(code);
             }
             [MODULE_AUX] => skip::lengths(input, 3).and_then(|()| skip::module(input))?,
             [END] => self.end()?,
@@ -220,13 +245,13 @@ impl<R: Read> Reader<R> {
         let other = if kind == STRING {
             None
         } else {
-            Some(skip::name(kind, self.is_valkey).ok_or_else(|| unknown(kind))?)
+            Some(skip::name(kind, self.is_valkey).ok_or_else(|| unknown(kind, &mut self.input))?)
         };
         let input = &mut self.input;
         let key = string::read(input, self.value_len_max)?;
-        if self.reads_collections {
+        if self.reads_collections || template::KINDS.contains(&kind) {
             let dialect = if self.is_valkey { Dialect::Valkey } else { Dialect::Redis };
-            self.collection = Decoder::begin(kind, dialect, input, self.value_len_max)?;
+            self.collection = Decoder::begin_with(kind, dialect, &self.templates, input, self.value_len_max)?;
         }
         let value = match other {
             Some(name) if self.collection.is_some() => Value::Other(name),
@@ -251,7 +276,7 @@ impl<R: Read> Reader<R> {
                 return Err(wrong(format!("the checksum is wrong, stored={stored:x} computed={computed:x}")));
             }
         }
-        if self.codes.is_some() {
+        if self.is_base {
             self.is_over = true;
             return Ok(());
         }
@@ -266,8 +291,11 @@ impl<R: Read> Reader<R> {
     }
 }
 
-fn unknown(kind: u8) -> io::Error {
-    unsupported(&format!("an entry has a type that this release does not know, type={kind}"))
+/// Names the key, if one follows: an unknown opcode has none.
+fn unknown(kind: u8, input: &mut impl Read) -> io::Error {
+    let key = (kind < 0x80).then(|| string::read(input, PROPERTY_LEN_MAX).ok()).flatten();
+    let key = key.map(|key| format!("key=\"{}\" ", key.escape_ascii())).unwrap_or_default();
+    unsupported(&format!("an entry has a type that this release does not know, {key}type={kind}"))
 }
 
 fn unsupported(why: &str) -> io::Error {

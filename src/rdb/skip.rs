@@ -4,28 +4,34 @@ use std::io::{self, Read};
 
 use super::string::{array, read_length, skip as string, skip_bytes, wrong};
 
-/// The name of a type as `TYPE` returns it; `None` if the type is unknown.
+/// The name for a set of Redis 8.12 whose members expire. A copy would make them permanent.
+pub(crate) const TIMED_SET: &str = "set with TTLs of members";
+
+/// The name of a type, mostly as `TYPE` returns it; `None` if the type is unknown.
 pub(super) fn name(kind: u8, is_valkey: bool) -> Option<&'static str> {
     match kind {
-        23.. if is_valkey => None,
+        23 if is_valkey => Some("pathhash"),
+        24.. if is_valkey => None,
         1 | 10 | 14 | 18 => Some("list"),
         2 | 11 | 20 => Some("set"),
         3 | 5 | 12 | 17 => Some("zset"),
-        4 | 9 | 13 | 16 | 22..=25 => Some("hash"),
+        4 | 9 | 13 | 16 | 22..=25 | 29..=32 => Some("hash"),
         7 => Some("module"),
         15 | 19 | 21 | 26 | 27 => Some("stream"),
         28 => Some("array"),
+        33 => Some("bitmap"),
+        34 | 35 => Some(TIMED_SET),
         _ => None,
     }
 }
 
-/// Skips a value of a type that has a name.
+/// Skips a value of a type that has a name, except a hash with a template.
 pub(super) fn value(kind: u8, is_valkey: bool, input: &mut impl Read) -> io::Result<()> {
     match kind {
         // Members, or nodes of one string each.
         1 | 2 | 14 => each(input, string),
         3 => each(input, |input| string(input).and_then(|()| old_score(input))),
-        4 => each(input, |input| string(input).and_then(|()| string(input))),
+        4 => hash(input),
         5 => each(input, |input| string(input).and_then(|()| skip_bytes(input, 8))),
         7 => lengths(input, 1).and_then(|()| module(input)),
         18 => each(input, |input| lengths(input, 1).and_then(|()| string(input))),
@@ -39,13 +45,24 @@ pub(super) fn value(kind: u8, is_valkey: bool, input: &mut impl Read) -> io::Res
         22 => {
             each(input, |input| lengths(input, 1).and_then(|()| string(input)).and_then(|()| string(input)))
         }
+        // Paths, each with the fields of a hash.
+        23 if is_valkey => each(input, |input| string(input).and_then(|()| hash(input))),
         24 | 25 => skip_bytes(input, 8).and_then(|()| value(kind - 2, false, input)),
         26 => stream(input, 4),
         27 => stream(input, 5),
         28 => sparse_array(input),
+        33 => lengths(input, 1).and_then(|()| string(input)),
+        // The earliest expiry of a member comes first.
+        34 => skip_bytes(input, 8).and_then(|()| string(input)),
+        35 => skip_bytes(input, 8)
+            .and_then(|()| each(input, |input| lengths(input, 1).and_then(|()| string(input)))),
         // A small collection is one string.
         _ => string(input),
     }
+}
+
+fn hash(input: &mut impl Read) -> io::Result<()> {
+    each(input, |input| string(input).and_then(|()| string(input)))
 }
 
 /// The number of elements, the place of the next insertion if there is one, and each element with its index.

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use emberkeep_storage::Element;
 
 use super::{
-    AUX, END, EXPIRES_MS, FUNCTION, RESIZE_DB, SELECT_DB, STRING,
+    AUX, CONTENT_TYPE, END, EXPIRES_MS, FUNCTION, RESIZE_DB, SELECT_DB, STRING,
     checksum::Summed,
     collection::{Dialect, Encoder},
     string,
@@ -44,10 +44,15 @@ impl<W: Write> Writer<W> {
         [name, value].iter().try_for_each(|text| string::write(&mut self.out, text.as_bytes()))
     }
 
+    /// Gives the next string a content type.
+    pub(crate) fn content_type(&mut self, content_type: Option<&str>) -> io::Result<()> {
+        content_type.map_or(Ok(()), |content_type| self.property(CONTENT_TYPE, content_type))
+    }
+
     /// Adds a library of functions. The file then needs Redis 7.0.
-    pub(crate) fn library(&mut self, code: &str) -> io::Result<()> {
+    pub(crate) fn library(&mut self, code: &[u8]) -> io::Result<()> {
         self.out.write_all(&[FUNCTION])?;
-        string::write(&mut self.out, code.as_bytes())
+        string::write(&mut self.out, code)
     }
 
     /// Begins a database of about `keys` keys, of which `timed` expire.

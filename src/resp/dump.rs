@@ -49,7 +49,7 @@ pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, b
     dump.file.property(ORIGIN, &origin(node))?;
     let functions = node.config().functions(&mut AckBarrier::default()).map_err(io::Error::other)?;
     engine.committed_config().wait().map_err(io::Error::other)?;
-    functions.libraries.iter().try_for_each(|library| dump.file.library(&library.code))?;
+    functions.libraries.iter().try_for_each(|library| dump.file.library(library.code.as_bytes()))?;
     let undelivered = Undelivered::read(node, &mut view).map_err(io::Error::other)?;
     let mut popped = Vec::from_iter((0..DATABASES).map(|namespace| undelivered.of(namespace)));
     while let Some(page) = view.next_page().map_err(io::Error::other)? {
@@ -65,10 +65,13 @@ pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, b
     for (namespace, lists) in (0..DATABASES).zip(&popped) {
         lists.iter().try_for_each(|(bytes, ends)| dump.list(Key { namespace, bytes }, None, ends))?;
     }
+    let mut out = dump.file.finish()?;
+    // The files of the other sets may lack the keys that have moved. This one is whole, and `export` follows the slots itself.
     if served() != served_before {
+        out.flush()?;
         return Err(io::Error::other("slots have moved meanwhile"));
     }
-    Ok((dump.file.finish()?, dump.has_timed_fields))
+    Ok((out, dump.has_timed_fields))
 }
 
 struct Dump<'n, W> {
@@ -126,6 +129,7 @@ impl<W: Write> Dump<'_, W> {
         self.select(entry.key().namespace)?;
         let (moment, key, expires) = (self.node.engine().moment(), entry.key().bytes, self.expires(entry));
         let Some(collection) = entry.collection(self.now) else {
+            self.file.content_type(entry.content_type())?;
             return self.file.entry(key, &entry.value().map_err(io::Error::other)?, expires);
         };
         let elements = collection

@@ -147,7 +147,7 @@ fn a_collection_that_is_there_stays_unless_it_is_to_be_overwritten() {
     target.connect().say("RPUSH jobs old");
     target.connect().say("EXPIRE jobs 1000");
     let import = format!("import redis://{} --to {}", source.resp, target.resp);
-    source.site.run(&import).is(0, &["already there  2"]);
+    source.site.run(&import).is(1, &["already there  2", "db0 \"jobs\"", "db0 \"small\""]);
     assert_eq!(["LLEN jobs", "SISMEMBER small old"].map(|line| target.connect().say(line).int()), [1, 1]);
     source.site.run(&format!("{import} --overwrite")).is(0, &["copied         2 keys"]);
     assert_copied(&source, &target);
@@ -213,23 +213,6 @@ fn a_signal_deletes_the_collection_that_is_half_written() {
         .unwrap();
     let code = import.wait().unwrap().code();
     assert_eq!((target.connect().say("LLEN jobs").int(), code), (0, Some(143)));
-}
-
-#[test]
-fn function_libraries_are_named() {
-    let (source, target) = (with_list(), Node::start(&["--memory-only"]));
-    let code = "#!lua name=shop\nredis.register_function('f', function() end)";
-    assert_eq!(source.connect().run(&["FUNCTION", "LOAD", code]).text(), "shop");
-    let dump = [&b"REDIS0010\xf5"[..], &[code.len() as u8], code.as_bytes(), b"\xff", &[0; 8]].concat();
-    fs::write(source.site.path("functions.rdb"), dump).unwrap();
-    let (from, to) = (source.resp, target.resp);
-    for line in [
-        format!("export new.rdb --from {from}"),
-        format!("import {from} --to {to}"),
-        format!("import functions.rdb --to {to}"),
-    ] {
-        source.site.run(&line).is(0, &["function libraries are not copied: shop;"]);
-    }
 }
 
 #[test]

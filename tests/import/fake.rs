@@ -44,6 +44,8 @@ pub struct Inner {
     /// When its clock was first read.
     clock_started: Option<Instant>,
     pub refuses_time: bool,
+    /// `BLESS` protects this key.
+    pub protected: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +54,7 @@ pub struct Item {
     pub value: Vec<u8>,
     /// The reply to PTTL.
     pub left: i64,
-    /// The PXAT of the SET that created it.
+    /// The PXAT of the SET that created it; in a set, the deadline of its only member.
     pub expires: Option<u64>,
 }
 
@@ -194,6 +196,12 @@ impl Session {
                 scan(inner.dbs.entry(self.db).or_default(), &text[1..], repeats)
             }
             "SET" => self.set(inner, words, text),
+            "SSCAN" => array(&[bulk(b"0"), array(&[bulk(&self.item(inner, &words[1]).unwrap().value)])]),
+            "SPEXPIRETIME" => {
+                array(&[integer(self.item(inner, &words[1]).unwrap().expires.map_or(-1, u64::cast_signed))])
+            }
+            "BLESS" if inner.protected.as_ref() == Some(&words[2]) => array(&[bulk(b"no-evict")]),
+            "BLESS" => array(&[]),
             "TYPE" => status(self.item(inner, &words[1]).map_or("none", |item| item.kind)),
             "STRLEN" | "GET" => match self.item(inner, &words[1]) {
                 Some(item) if item.kind != "string" => b"-WRONGTYPE wrong kind of value\r\n".to_vec(),
@@ -237,7 +245,10 @@ fn info(inner: &Inner, section: &str) -> Vec<u8> {
             return format!("# Server\r\n{name}server_time_usec:{TIME}000000\r\nrun_id:{}\r\n", inner.run_id)
                 .into_bytes();
         }
-        "stats" => return b"# Stats\r\nevicted_keys:0\r\n".to_vec(),
+        "stats" => {
+            let protected = inner.protected.iter().len();
+            return format!("# Stats\r\nevicted_keys:0\r\nblessed_keys:{protected}\r\n").into_bytes();
+        }
         "replication" if let Some(port) = inner.primary => {
             return format!("role:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:{port}\r\n").into_bytes();
         }

@@ -175,7 +175,7 @@ fn cut_and_continue(lane: usize, lanes: usize) {
 fn an_export_that_fails_leaves_the_old_file() {
     let place = Place::filled();
     let (dir, from) = (place.site.dir(), place.source.url());
-    let export = || place.site.run(&format!("export all.rdb --from {from}"));
+    let export = || place.site.run(&format!("export all.rdb --allow scan --from {from}"));
     fs::write(dir.join("all.rdb"), "old").unwrap();
     export().is(5, &["is not emberkeep", "redis-cli --rdb"]);
     place.source.lock().server_name = Some("emberkeep");
@@ -195,7 +195,10 @@ fn an_export_holds_a_key_once_that_comes_twice() {
     let place = Place::filled();
     (place.source.lock().server_name, place.source.lock().repeats) = (Some("emberkeep"), true);
     let dir = place.site.dir();
-    place.site.run(&format!("export all.rdb --from {}", place.source.url())).is(0, &["exported 1200 keys"]);
+    place
+        .site
+        .run(&format!("export all.rdb --allow scan --from {}", place.source.url()))
+        .is(0, &["exported 1200 keys"]);
     let mut reader = Reader::new(BufReader::new(File::open(dir.join("all.rdb")).unwrap())).unwrap();
     let mut seen = HashSet::new();
     while let Some(entry) = reader.next_entry().unwrap() {

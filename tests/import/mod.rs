@@ -7,6 +7,9 @@ mod clocks;
 mod collections;
 mod fake;
 pub mod files;
+mod moment;
+mod omissions;
+mod releases;
 
 use std::{
     fs,
@@ -108,21 +111,23 @@ fn lifetimes_are_kept_by_the_clock_of_the_target() {
 }
 
 #[test]
-fn a_type_that_is_not_copied_is_counted_and_named_and_no_failure() {
+fn a_type_that_is_not_copied_is_counted_and_named_and_must_be_allowed() {
     let place = Place::new();
     place.source.put(0, "jobs", Item { kind: "array", ..Item::text("") });
     place.source.put(0, "user", Item { kind: "ReJSON-RL", ..Item::text("") });
     place.source.put(0, "text", Item::text("x"));
     place
         .import(&[])
-        .is(0, &["copied         1 keys", "1 of type array", "1 of type ReJSON-RL", "db0 \"jobs\" (array)"]);
+        .is(1, &["copied         1 keys", "1 of type array", "1 of type ReJSON-RL", "db0 \"jobs\" (array)"]);
+    place.import(&["--allow=differences"]).is(1, &["--allow types"]);
+    place.import(&["--allow=differences,types"]).is(0, &["1 of type array"]);
 }
 
 #[test]
 fn what_is_there_stays_unless_it_is_to_be_overwritten() {
     let place = Place::filled();
     place.target.put(0, "key:7", Item::text("newer"));
-    place.import(&[]).is(0, &["copied         1199 keys", "already there  1"]);
+    place.import(&[]).is(1, &["copied         1199 keys", "already there  1", "db0 \"key:7\""]);
     assert_eq!(place.target.lock().dbs[&0][b"key:7".as_slice()].value, b"newer");
     place.import(&["--overwrite"]).is(0, &["copied         1200 keys", "already there  0"]);
     place.assert_copied();

@@ -95,7 +95,7 @@ fn redis_and_valkey_dumps_are_imported_from_a_file_and_a_pipe_and_both_load_ours
             [(&*address, &timed, ""), ("dump.rdb", &timed, &*own_format), ("piped.rdb", &untimed, "rdb")]
         {
             let node = site.start("a", &["--memory-only"]);
-            let import = measure(&site, &format!("import {source} --to {}", node.redis_url()));
+            let import = measure(&site, &format!("import {source} --allow types --to {}", node.redis_url()));
             import
                 .run
                 .is(0, if source == "piped.rdb" || product != "redis" { &[] } else { &["1 of type array"] });
@@ -120,7 +120,11 @@ fn without_dump_foreign_collections_are_read_in_pages() {
         let site = Site::new();
         let (server, node) = (Foreign::start(&site, product, ""), site.start("a", &["--memory-only"]));
         let filled = contents::add_collections(&mut server.connect(), true);
-        server.run("ACL SETUSER reader on >secret ~* +@read +@connection +@transaction +info -dump -memory");
+        let rules = "~* +@read +@connection +@transaction +info +function|list -dump -memory";
+        assert_eq!(
+            server.connect().say(&format!("ACL SETUSER reader on >secret {rules}")).to_string(),
+            "+OK"
+        );
         let line =
             format!("import redis://reader:secret@127.0.0.1:{} --to {}", server.port, node.redis_url());
         let import = measure(&site, &line);

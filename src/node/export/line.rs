@@ -143,7 +143,7 @@ pub(crate) fn read_item(line: &[u8]) -> Result<Item<'_>> {
 
 fn without_place(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    text.rsplit_once(" at line ").map_or(&*text, |(what, _)| what).to_owned()
+    text.rsplit_once(" at line ").map_or(&*text, |(what, _)| what).replace(char::is_control, "?")
 }
 
 impl<'a> Line<'a> {

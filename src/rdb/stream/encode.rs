@@ -65,6 +65,8 @@ pub(in crate::rdb) struct Encoder {
     pub nodes: u64,
     /// Whether to write [`OLD_KIND`](super::OLD_KIND).
     pub is_old: bool,
+    /// See [`Listpack::new`].
+    pub has_short_lengths: bool,
     counted: Fill,
     written: Fill,
     node: Option<Node>,
@@ -124,12 +126,8 @@ impl Encoder {
             self.end_node(out)?;
         }
         let names = || fields.map(|(name, _)| name);
-        let new = || Node {
-            id,
-            names: names().map(<[u8]>::to_vec).collect(),
-            entries: 0,
-            words: Listpack::default(),
-        };
+        let words = Listpack::new(self.has_short_lengths);
+        let new = || Node { id, names: names().map(<[u8]>::to_vec).collect(), entries: 0, words };
         let Node { id: base, names: usual, entries, words } = self.node.get_or_insert_with(new);
         let (has_names, count) = (!names().eq(usual.iter()), fields.count() as i64);
         words.number(if has_names { 0 } else { SAME_FIELDS });
@@ -151,7 +149,7 @@ impl Encoder {
 
     fn end_node(&mut self, out: &mut impl Write) -> io::Result<()> {
         let Some(Node { id, names, entries, words }) = self.node.take() else { return Ok(()) };
-        let mut head = Listpack::default();
+        let mut head = Listpack::new(self.has_short_lengths);
         [entries, 0, names.len() as i64].into_iter().for_each(|number| head.number(number));
         names.iter().for_each(|name| head.text(name));
         head.number(0);

@@ -1,9 +1,11 @@
 //! Copies all keys of a running emberkeep into a file in an open format.
 //!
-//! [`run`] goes through each database of each replica set with SCAN, page by page. A key that exists from the beginning to the end is in
-//! the file. A key that is created, deleted or changed during the export may be in it or not, but never in part. Only a collection
-//! that is too large for one reply may mix moments, see `import::fetch`.
-//! Memory holds one batch of values, and the names of the keys in one part of the server's index.
+//! [`run`] fetches a dump of each replica set, which is of one moment, and converts it (`import::download`). After a failover, it
+//! fetches the dump of that set again from the new primary.
+//!
+//! If a node gives no dump, its databases are read with SCAN, which is reported as an omission. A key that exists from the beginning
+//! to the end is then in the file, but two keys may be of different moments, and so may the elements of a collection that is too large
+//! for one reply (`import::fetch`). Memory holds one batch of values, and the names of the keys in one part of the server's index.
 //! After a failover, the scan of that set begins again at its new primary, and passes over the keys that are written.
 //!
 //! The file gets its name when it is complete and synced. After an error or a crash, an older file of that name is
@@ -18,7 +20,7 @@ mod resume;
 mod written;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     io::{self, BufWriter, Write},
     path::PathBuf,
     time::{Duration, Instant},
@@ -29,14 +31,18 @@ use emberkeep_storage::Cursor;
 pub(crate) use self::output::Sink;
 use self::{output::Output, resume::Nodes, written::Written};
 use super::{
+    dir_of,
     import::{
         address::Address,
         all_doubts,
         connection::Trouble,
+        download::Dump,
         fetch::{Fetched, RESTLESS},
-        libraries::left_out,
+        libraries::name_of,
+        omissions::{Omission, Omissions},
         slot_scan::{SlotScan, Visit},
-        source::{Kind, Lifetime, PAGE_KEYS, Source, Value, batches},
+        source::{Lifetime, PAGE_KEYS, Source, Text},
+        spool::Spool,
     },
     new_file,
     progress::{Bar, Unit},
@@ -45,6 +51,7 @@ pub(crate) use crate::rdb::collection::Dialect;
 use crate::{
     name,
     node::error::{Code, Error, Result},
+    rdb,
 };
 
 /// How often keys are read again that change their type while they are read.
@@ -87,23 +94,26 @@ pub struct Exported {
 ///
 /// # Errors
 /// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part. `Behind`: keys may be
-/// missing, so the file is only written if there was none; or it is written, but a clock may have made its deadlines wrong.
+/// missing, so the file is only written if there was none; or it is written, but lacks something, or a clock may have made its
+/// deadlines wrong.
 pub fn run(options: &Options) -> Result<Exported> {
-    let (exported, doubt) = run_on(options, false, Dialect::Redis)?;
-    doubt.map_or(Ok(exported), |why| {
+    let (exported, doubt, omissions) = run_on(options, false, Dialect::Redis)?;
+    all_doubts([doubt, omissions.text()]).map_or(Ok(exported), |why| {
         Err(Error::new(Code::Behind, format!("the export may be incomplete: {why}")))
     })
 }
 
-/// Runs an export. `one_set`: only the keys of the named node. Also returns why keys may be missing, or have wrong deadlines.
+/// Runs an export. `one_set`: only the keys of the named node. Also returns why keys may be missing, or have wrong deadlines, and
+/// what was left out.
 pub(crate) fn run_on(
     options: &Options,
     one_set: bool,
     dialect: Dialect,
-) -> Result<(Exported, Option<String>)> {
+) -> Result<(Exported, Option<String>, Omissions)> {
     let begun = Instant::now();
     let mut export = Export::open(&options.source, one_set).map_err(failed)?;
-    left_out(&export.libraries).inspect(|note| export.progress.say(note));
+    export.dump_dir =
+        Some(options.file.as_deref().map_or_else(std::env::temp_dir, |path| dir_of(path).to_owned()));
     match &options.file {
         None => {
             let mut out =
@@ -120,10 +130,14 @@ pub(crate) fn run_on(
         }
     }
     let clock = export.clock_doubt.map(|why| format!("{why}: correct the clock, and export again"));
-    Ok((Exported { elapsed: begun.elapsed(), ..export.exported }, all_doubts([export.doubt, clock])))
+    Ok((
+        Exported { elapsed: begun.elapsed(), ..export.exported },
+        all_doubts([export.doubt, clock]),
+        export.omissions,
+    ))
 }
 
-/// Hands all keys to a sink, or fails.
+/// Hands all keys to a sink, or fails. The server must take no writes, because it is scanned.
 pub(crate) fn copy_into(source: &Address, sink: &mut impl Sink) -> Result<(), Trouble> {
     let mut export = Export::open(source, false)?;
     export.read_all(sink)?;
@@ -146,7 +160,11 @@ struct Export {
     /// The node that was named, or its successor.
     seed: Address,
     nodes: Nodes,
-    libraries: Vec<Vec<u8>>,
+    /// Where the dump of a node waits. `None`: nodes are only scanned.
+    dump_dir: Option<PathBuf>,
+    /// The code of the function libraries, by their names.
+    libraries: BTreeMap<String, Vec<u8>>,
+    omissions: Omissions,
     /// The node that was named, until it is read.
     named: Option<Visit>,
     /// `None`: only that node is read.
@@ -182,7 +200,9 @@ impl Export {
         let nodes = Nodes::of(seed, &mut source, &about)?;
         Ok(Export {
             seed: seed.clone(),
-            libraries: source.libraries()?,
+            dump_dir: None,
+            libraries: BTreeMap::new(),
+            omissions: Omissions::default(),
             written: ((about.is_cluster || nodes.may_fail_over()) && !one_set).then(Written::default),
             nodes,
             named: one_set.then_some(Visit { source, about, is_one_of_many: false }),
@@ -201,6 +221,11 @@ impl Export {
         let unwritten = |e: io::Error| Trouble::Fatal(unwritten(&e));
         let mut output = Output::new(format, dialect, out).map_err(unwritten)?;
         self.read_all(&mut output)?;
+        for (name, code) in &self.libraries {
+            if !output.library(code).map_err(unwritten)? {
+                self.omissions.note(Omission::Functions, format!("{name} (only an RDB file can hold it)"));
+            }
+        }
         if self.has_timed_fields && (format, dialect) == (Format::Rdb, Dialect::Redis) {
             self.progress.say(ONLY_FOR_REDIS);
         }
@@ -238,23 +263,16 @@ impl Export {
         self.nodes.learn_at(&mut visit)?;
         let visible = visit.source.visible_slots()?;
         let skewed = visit.source.clock_doubt()?;
-        let mut databases = std::mem::take(&mut visit.about.keys);
-        databases.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
-        self.progress.stage(
-            "exporting",
-            self.exported.keys,
-            (!visit.is_one_of_many).then(|| databases.values().map(|keys| keys.all).sum()),
-        );
-        for (db, keys) in databases {
-            output.database(db, keys)?;
-            self.database(&mut visit, db, output)?;
+        // Libraries belong to no database.
+        if self.seed.db.is_none() {
+            self.read_libraries(&mut visit.source)?;
         }
-        if std::mem::take(&mut self.has_deadlines) {
-            self.clock_doubt = self.clock_doubt.take().or(skewed);
-        }
+        visit.about.keys.retain(|db, _| self.seed.db.is_none_or(|only| only == *db));
+        let total = (!visit.is_one_of_many).then(|| visit.about.keys.values().map(|keys| keys.all).sum());
+        self.progress.stage("exporting", self.exported.keys, total);
+        let dump = self.download_or_scan(&mut visit, output)?;
         if let Some(slot_scan) = &mut self.slot_scan {
             slot_scan.watch(&mut visit)?;
-            slot_scan.finish();
         } else if visible.is_none()
             || visible != visit.source.visible_slots()?
             || !visit.source.take_redirected().is_empty()
@@ -262,7 +280,89 @@ impl Export {
             self.doubt =
                 Some(format!("{} has keys that it does not serve, because slots are moving", self.seed));
         }
+        if let Some(dump) = dump {
+            self.convert(dump, &visit, output)?;
+        }
+        self.slot_scan.iter_mut().for_each(SlotScan::finish);
+        if std::mem::take(&mut self.has_deadlines) {
+            self.clock_doubt = self.clock_doubt.take().or(skewed);
+        }
         Ok(())
+    }
+
+    fn read_libraries(&mut self, source: &mut Source) -> Result<(), Trouble> {
+        let omissions = &mut self.omissions;
+        for code in
+            source.libraries()?.map_err(|why| omissions.note(Omission::Functions, why)).unwrap_or_default()
+        {
+            let name = name_of(&code);
+            if *self.libraries.entry(name.clone()).or_insert_with(|| code.clone()) != code {
+                omissions.note(Omission::Functions, format!("{name} (its code differs between two sets)"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a dump of the node, or else writes its keys.
+    fn download_or_scan(
+        &mut self,
+        visit: &mut Visit,
+        output: &mut impl Sink,
+    ) -> Result<Option<Dump>, Trouble> {
+        let why = match self.dump_dir.as_ref().map(|dir| visit.download(&self.seed, dir)).transpose()? {
+            Some(Ok(dump)) => return Ok(Some(dump)),
+            failed => failed.and_then(Result::err),
+        };
+        let before = self.exported.keys;
+        let scanned = visit.about.keys.clone().into_iter().try_for_each(|(db, keys)| {
+            output.database(db, keys)?;
+            self.database(visit, db, output)
+        });
+        // A node that is lost before its first key has left nothing in the file.
+        if let Some(why) = why.filter(|_| scanned.is_ok() || self.exported.keys > before) {
+            self.omissions.note(Omission::Scan, why);
+        }
+        scanned.map(|()| None)
+    }
+
+    /// Writes the keys of a dump whose slots have stayed on its node.
+    fn convert(&mut self, mut dump: Dump, visit: &Visit, output: &mut impl Sink) -> Result<(), Trouble> {
+        let unread = |error| Trouble::fatal(format!("cannot read a temporary file: {error}"));
+        let mut selected = None;
+        dump.read_collections();
+        while let Some(rdb::Entry { db, key, value, expires }) = dump.next_entry().map_err(unread)? {
+            if !self.wants(db, &key) {
+                continue;
+            }
+            if selected.replace(db) != Some(db) {
+                output.database(db, visit.about.keys.get(&db).copied().unwrap_or_default())?;
+            }
+            let fetched = match (dump.data_type(), value) {
+                (Some(data_type), _) => {
+                    let mut spool = Spool::new(data_type);
+                    while let Some(element) = dump.next_element().map_err(unread)? {
+                        spool.push(&element)?;
+                    }
+                    Fetched::Collection(spool, expires)
+                }
+                (None, rdb::Value::Text(value)) => Fetched::Text(Text {
+                    value,
+                    expires,
+                    content_type: dump.content_type().map(str::to_owned),
+                }),
+                (None, rdb::Value::Other(kind)) => Fetched::Other(kind.to_owned()),
+            };
+            self.write(db, &key, fetched, output)?;
+            self.progress.at(self.exported.keys);
+        }
+        Ok(())
+    }
+
+    /// Whether the current visit writes this key.
+    fn wants(&self, db: u32, key: &[u8]) -> bool {
+        self.seed.db.is_none_or(|only| only == db)
+            && self.slot_scan.as_ref().is_none_or(|slot_scan| slot_scan.wants(key))
+            && !self.written.as_ref().is_some_and(|written| written.has(db, key))
     }
 
     fn next(&mut self) -> Result<Option<Visit>, Trouble> {
@@ -290,12 +390,7 @@ impl Export {
         let mut cursor = Cursor::START;
         loop {
             let mut page = visit.source.scan(db, cursor.0, None, PAGE_KEYS)?;
-            let is_new = |key: &[u8]| !self.written.as_ref().is_some_and(|written| written.has(db, key));
-            page.keys.retain(|key| {
-                self.slot_scan.as_ref().is_none_or(|slot_scan| slot_scan.wants(key))
-                    && is_new(key)
-                    && seen.insert(key.clone())
-            });
+            page.keys.retain(|key| self.wants(db, key) && seen.insert(key.clone()));
             self.page(&mut visit.source, db, &page.keys, output)?;
             self.slot_scan.iter_mut().try_for_each(|slot_scan| slot_scan.watch(visit))?;
             let next = Cursor(page.cursor);
@@ -339,53 +434,51 @@ impl Export {
         keys: &[Vec<u8>],
         output: &mut impl Sink,
     ) -> Result<Vec<Vec<u8>>, Trouble> {
-        let (mut strings, mut collections, mut changed) = (Vec::new(), Vec::new(), Vec::new());
-        for (key, kind) in keys.iter().zip(source.kinds(keys)?) {
-            match kind {
-                Kind::Text(len) => strings.push((&key[..], len)),
-                Kind::Collection(data_type) => collections.push((&key[..], data_type)),
-                Kind::Other(kind) => {
-                    self.miss(db, key, &format!("this release does not know the type {kind}"))
-                }
-                Kind::Gone | Kind::Moved => {}
+        let mut changed = Vec::new();
+        source.read(keys, Lifetime::End, |key, fetched| {
+            if let Fetched::Changed = fetched {
+                changed.push(key.to_vec());
             }
-        }
-        for batch in batches(strings) {
-            for (key, value) in batch.iter().zip(source.values(&batch, Lifetime::End)?) {
-                match value {
-                    Value::Text(value, expires) => {
-                        self.has_deadlines |= expires.is_some();
-                        output.entry(db, key, &value, expires)?;
-                        self.count(db, key, value.len() as u64)?;
-                    }
-                    Value::Changed => changed.push(key.to_vec()),
-                    Value::Gone | Value::Moved => {}
-                }
-            }
-        }
-        for batch in source.plan(&collections)? {
-            for (key, fetched) in
-                batch.iter().map(|wanted| wanted.key).zip(source.collections(&batch, Lifetime::End)?)
-            {
-                match fetched {
-                    Fetched::Collection(spool, expires) => {
-                        self.has_timed_fields |= spool.encoder.earliest.is_some();
-                        self.has_deadlines |= expires.is_some() || spool.encoder.earliest.is_some();
-                        self.count(db, key, output.collection(db, key, spool, expires)?)?;
-                    }
-                    Fetched::Changed => changed.push(key.to_vec()),
-                    Fetched::Restless => self.miss(db, key, RESTLESS),
-                    Fetched::Gone | Fetched::Moved => {}
-                }
-            }
-        }
+            if self.write(db, key, fetched, output)? { self.remember(db, key) } else { Ok(()) }
+        })?;
         Ok(changed)
     }
 
-    /// Notes a key that is in the file.
-    fn count(&mut self, db: u32, key: &[u8], bytes: u64) -> Result<(), Trouble> {
+    /// Returns whether the key is in the file now.
+    fn write(
+        &mut self,
+        db: u32,
+        key: &[u8],
+        fetched: Fetched,
+        output: &mut impl Sink,
+    ) -> Result<bool, Trouble> {
+        self.exported.bytes += match fetched {
+            Fetched::Text(text) => {
+                self.has_deadlines |= text.expires.is_some();
+                output.entry(db, key, &text)?;
+                text.value.len() as u64
+            }
+            Fetched::Collection(spool, expires) => {
+                self.has_timed_fields |= spool.encoder.earliest.is_some();
+                self.has_deadlines |= expires.is_some() || spool.encoder.earliest.is_some();
+                output.collection(db, key, spool, expires)?
+            }
+            Fetched::Other(kind) => {
+                self.miss(db, key, &format!("this release does not know the type {kind}"));
+                return Ok(false);
+            }
+            Fetched::Restless => {
+                self.miss(db, key, RESTLESS);
+                return Ok(false);
+            }
+            Fetched::Changed | Fetched::Gone | Fetched::Moved => return Ok(false),
+        };
         self.exported.keys += 1;
-        self.exported.bytes += bytes;
+        Ok(true)
+    }
+
+    /// Notes a key that a scan has written, because its slot may be read again.
+    fn remember(&mut self, db: u32, key: &[u8]) -> Result<(), Trouble> {
         let Some(written) = &mut self.written else { return Ok(()) };
         match written.add(db, key) {
             // The first scan of one set needs no temporary file.

@@ -8,7 +8,11 @@ use std::{
 use emberkeep_storage::UnixMillis;
 
 use super::{
-    super::import::{connection::Trouble, source::Keys, spool::Spool},
+    super::import::{
+        connection::Trouble,
+        source::{Keys, Text},
+        spool::Spool,
+    },
     Format, unwritten,
 };
 use crate::{
@@ -24,7 +28,7 @@ pub(crate) trait Sink {
     /// Begins a database that has about `keys` keys. The same one may begin again.
     fn database(&mut self, db: u32, keys: Keys) -> Result<(), Trouble>;
 
-    fn entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> Result<(), Trouble>;
+    fn entry(&mut self, db: u32, key: &[u8], text: &Text) -> Result<(), Trouble>;
 
     /// Returns the bytes of its names and values.
     fn collection(&mut self, db: u32, key: &[u8], spool: Spool, expires: Option<u64>)
@@ -45,21 +49,31 @@ impl<W: Write> Output<W> {
         }
     }
 
-    fn write_entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> io::Result<()> {
+    fn write_entry(&mut self, db: u32, key: &[u8], text: &Text) -> io::Result<()> {
+        let (value, content_type, expires) = (&text.value[..], text.content_type.as_deref(), text.expires);
         match self {
             Output::Ndjson(out) => {
                 let record = Record {
                     database: u16::try_from(db).map_err(io::Error::other)?,
                     key: Cow::Borrowed(key),
                     value: Cow::Borrowed(value),
-                    // The Redis protocol has no content types.
-                    content_type: None,
+                    content_type: content_type.map(Cow::Borrowed),
                     deadline: expires.map(UnixMillis),
                 };
                 write_line(out, &record)?;
                 out.write_all(b"\n")
             }
-            Output::Rdb(writer, _) => writer.entry(key, value, expires),
+            Output::Rdb(writer, _) => {
+                writer.content_type(content_type).and_then(|()| writer.entry(key, value, expires))
+            }
+        }
+    }
+
+    /// Adds a library of functions. Returns false if the format has none.
+    pub(super) fn library(&mut self, code: &[u8]) -> io::Result<bool> {
+        match self {
+            Output::Ndjson(_) => Ok(false),
+            Output::Rdb(writer, _) => writer.library(code).map(|()| true),
         }
     }
 
@@ -82,8 +96,8 @@ impl<W: Write> Sink for Output<W> {
         }
     }
 
-    fn entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> Result<(), Trouble> {
-        self.write_entry(db, key, value, expires).map_err(|e| Trouble::Fatal(unwritten(&e)))
+    fn entry(&mut self, db: u32, key: &[u8], text: &Text) -> Result<(), Trouble> {
+        self.write_entry(db, key, text).map_err(|e| Trouble::Fatal(unwritten(&e)))
     }
 
     fn collection(

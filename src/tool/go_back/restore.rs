@@ -18,7 +18,7 @@ use crate::{
             connection::{Connection, Trouble},
             follow::shards::Source,
             name::format_name,
-            source::{Keys, field},
+            source::{Keys, Text, field},
             spool::Spool,
             upload::stage_elements,
         },
@@ -47,6 +47,7 @@ struct Pipeline {
     slots: Slots,
     unused_key: String,
     connection: Connection,
+    has_short_lengths: bool,
     db: u32,
     /// The key of each command that is staged, and of each that is sent and not answered.
     staged: Vec<Vec<u8>>,
@@ -86,6 +87,7 @@ impl Restore {
                 slots,
                 unused_key,
                 connection,
+                has_short_lengths: has_short_lengths(&info),
                 db: 0,
                 staged: Vec::new(),
                 sent: Vec::new(),
@@ -141,13 +143,16 @@ impl Restore {
         self.pipelines.iter_mut().try_for_each(|pipeline| pipeline.send().and_then(|()| pipeline.send()))
     }
 
-    fn write(&mut self, db: u32, key: &[u8], stage: impl FnOnce(&mut Connection)) -> Result<(), Trouble> {
+    fn pipeline_of(&mut self, key: &[u8]) -> &mut Pipeline {
         let slot = slot_of(key);
-        let pipeline = self
-            .pipelines
+        self.pipelines
             .iter_mut()
             .find(|pipeline| pipeline.slots.has(slot))
-            .expect("the shards have all slots");
+            .expect("the shards have all slots")
+    }
+
+    fn write(&mut self, db: u32, key: &[u8], stage: impl FnOnce(&mut Connection)) -> Result<(), Trouble> {
+        let pipeline = self.pipeline_of(key);
         if std::mem::replace(&mut pipeline.db, db) != db {
             pipeline.connection.stage(&[b"SELECT", db.to_string().as_bytes()]);
         }
@@ -173,6 +178,9 @@ impl Restore {
         if self.has_7_0 {
             encoder.suit_redis_7_0();
         }
+        if self.pipeline_of(key).has_short_lengths {
+            encoder.use_short_lengths();
+        }
         let version = if self.has_7_0 { payload::VERSION_7_0 } else { payload::VERSION };
         let mut body = vec![encoder.kind()];
         encoder.begin(&mut body).map_err(|e| failed(&e))?;
@@ -197,6 +205,16 @@ impl Restore {
     }
 }
 
+/// Whether the server with this `INFO` is one of the releases that shortened some lengths in listpacks, and read no others.
+fn has_short_lengths(info: &str) -> bool {
+    let release = |name| {
+        let (series, patch) = field(info, name)?.rsplit_once('.')?;
+        Some((series, patch.parse::<u32>().ok()?))
+    };
+    matches!(release("redis_version"), Some(("8.8", ..=4) | ("8.10", ..=3)))
+        || matches!(release("valkey_version"), Some(("8.0", 8) | ("9.1", ..=2)))
+}
+
 /// Makes a failure of Redis fatal. Otherwise the export would take it for a failure of the source, and retry.
 fn fatal(trouble: Trouble) -> Trouble {
     Trouble::Fatal(trouble.into_error())
@@ -207,8 +225,9 @@ impl Sink for Restore {
         Ok(())
     }
 
-    fn entry(&mut self, db: u32, key: &[u8], value: &[u8], expires: Option<u64>) -> Result<(), Trouble> {
-        self.write(db, key, |connection| match expires {
+    fn entry(&mut self, db: u32, key: &[u8], text: &Text) -> Result<(), Trouble> {
+        let value = &text.value[..];
+        self.write(db, key, |connection| match text.expires {
             Some(at) => connection.stage(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
             None => connection.stage(&[b"SET", key, value]),
         })
@@ -238,5 +257,21 @@ impl Sink for Restore {
             .map_err(fatal)?;
         }
         Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_releases_with_short_lengths_get_them() {
+        let redis = |version| has_short_lengths(&format!("redis_version:{version}\r\n"));
+        let valkey =
+            |version| has_short_lengths(&format!("redis_version:7.2.4\r\nvalkey_version:{version}\r\n"));
+        assert!(["8.8.0", "8.8.4", "8.10.3"].into_iter().all(redis));
+        assert!(!["7.0.15", "8.6.9", "8.8.5", "8.10.4", "8.12.0"].into_iter().any(redis));
+        assert!(["8.0.8", "9.1.0", "9.1.2"].into_iter().all(valkey));
+        assert!(!["8.0.9", "9.0.3", "9.1.3", "9.2.0"].into_iter().any(valkey));
     }
 }

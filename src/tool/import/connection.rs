@@ -13,6 +13,7 @@ use crate::node::error::{Code, Error};
 
 /// A server that is silent for this long counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+const LINE_LEN_MAX: usize = 4096;
 
 /// Why a request failed.
 #[derive(Debug)]
@@ -57,11 +58,13 @@ impl std::fmt::Display for Trouble {
 pub struct Connection {
     /// The name of the server in messages: its role and its address.
     pub(crate) name: String,
-    place: client::Address,
+    pub(super) place: client::Address,
     pub(super) socket: client::Connection,
     /// The next pipeline, and the number of its commands.
     staged: Vec<u8>,
     count: usize,
+    /// The answer of [`may_have_timed_members`](Self::may_have_timed_members), once it is known.
+    may_have_timed_members: Option<bool>,
 }
 
 impl Connection {
@@ -102,8 +105,14 @@ impl Connection {
     ) -> Result<Connection, Trouble> {
         let name = format!("{role} {address}");
         let socket = socket.map_err(|e| lost(&name, &e))?;
-        let mut connection =
-            Connection { name, place: address.place(), socket, staged: Vec::new(), count: 0 };
+        let mut connection = Connection {
+            name,
+            place: address.place(),
+            socket,
+            staged: Vec::new(),
+            count: 0,
+            may_have_timed_members: None,
+        };
         match &address.login {
             Some((user, password)) if user.is_empty() => connection.ask(&[b"AUTH", password.as_bytes()])?,
             Some((user, password)) => connection.ask(&[b"AUTH", user.as_bytes(), password.as_bytes()])?,
@@ -169,6 +178,35 @@ impl Connection {
         self.socket.stream().set_read_timeout(Some(10 * SILENCE_MAX)).map_err(|e| self.broken(&e))?;
         let reply = self.ask(words);
         self.socket.stream().set_read_timeout(usual).map_err(|e| self.broken(&e)).and(reply)
+    }
+
+    /// The next line that is not empty, without control characters. A primary sends empty ones while it prepares a dump.
+    pub(super) fn line(&mut self) -> Result<String, Trouble> {
+        loop {
+            let bytes = self.socket.received();
+            let Some(end) =
+                memchr::memchr(b'\n', bytes).or((bytes.len() > LINE_LEN_MAX).then_some(LINE_LEN_MAX))
+            else {
+                self.socket.receive().map_err(|e| self.broken(&e))?;
+                continue;
+            };
+            let text = String::from_utf8_lossy(&bytes[..end]).trim().replace(char::is_control, "?");
+            self.socket.take(end + 1);
+            if !text.is_empty() {
+                return Ok(text);
+            }
+        }
+    }
+
+    /// False if the server says that the members of its sets cannot have TTLs.
+    pub(super) fn may_have_timed_members(&mut self) -> Result<bool, Trouble> {
+        if let Some(known) = self.may_have_timed_members {
+            return Ok(known);
+        }
+        let reply = self.call(&[b"COMMAND", b"INFO", b"SPEXPIRETIME"])?;
+        let lacks =
+            matches!(&reply, Reply::Array(rows) if matches!(rows[..], [Reply::Nil | Reply::NilArray]));
+        Ok(*self.may_have_timed_members.insert(!lacks))
     }
 
     /// The primaries of its cluster.

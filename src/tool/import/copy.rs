@@ -12,15 +12,17 @@ use super::{
     all_doubts,
     clock::ServerTime,
     connection::Trouble,
+    fingerprint::Fingerprint,
     input::{self, Input},
     interrupt::{Unfinished, left_incomplete},
-    libraries::left_out,
+    libraries::{Listed, name_of},
+    omissions::{Omission, Omissions},
     origin::Origin,
     page::Reading,
     report::Report,
     slot_scan::Visit,
     source::{About, PAGE_KEYS},
-    state::{Counts, State},
+    state::{Counts, REASON_CHARS_MAX, State, shortened},
     storing::{Progress, Storing},
     target::Target,
 };
@@ -45,6 +47,7 @@ pub(super) struct Copy<'o> {
     file: Option<Reading>,
     /// Of the last collection that came in parts.
     collection: Progress,
+    fingerprint: Fingerprint,
     unfinished: Unfinished,
     progress: Bar,
     /// This run continues an earlier one, and has not reported that yet.
@@ -74,6 +77,7 @@ impl<'o> Copy<'o> {
             keeps_state,
             file: None,
             collection: Progress::default(),
+            fingerprint: Fingerprint::default(),
             progress: Bar::new(Unit::Keys, false),
             unfinished,
             is_resumed,
@@ -162,11 +166,11 @@ impl<'o> Copy<'o> {
             }
             let mut target = self.open_target(&visit.about)?;
             let evicted = target.evicted()?;
-            if !self.was_connected {
-                left_out(&visit.source.libraries()?).inspect(|note| self.progress.say(note));
-            }
+            let (libraries, has_protected_keys) =
+                (visit.source.libraries()?, visit.source.has_protected_keys()?);
             self.was_connected = true;
             self.begin(&visit.about, evicted);
+            self.copy_libraries(&mut target, libraries)?;
             if visit.is_one_of_many {
                 self.progress.stage("copying", self.state.counts.keys(), None);
             }
@@ -177,7 +181,7 @@ impl<'o> Copy<'o> {
                     (self.state.db, self.state.cursor) = (db, 0);
                 }
                 if db == self.state.db {
-                    let copied = self.database(&mut visit, &mut target);
+                    let copied = self.database(&mut visit, &mut target, has_protected_keys);
                     self.unchecked_clock = target.unchecked_clock();
                     copied?;
                 }
@@ -185,6 +189,21 @@ impl<'o> Copy<'o> {
             self.state.slot_scan.watch(&mut visit)?;
             self.state.slot_scan.finish();
             self.state.run_id = BETWEEN_VISITS.to_owned();
+        }
+        Ok(())
+    }
+
+    /// Libraries belong to no database and match no pattern, so only a whole import copies them.
+    fn copy_libraries(&mut self, target: &mut Target, libraries: Listed) -> Result<(), Trouble> {
+        if self.options.db.is_some() || self.options.pattern.is_some() {
+            return Ok(());
+        }
+        let omissions = &mut self.state.omissions;
+        for code in libraries.map_err(|why| omissions.note(Omission::Functions, why)).unwrap_or_default() {
+            if let Some(why) = target.load_library(&code, self.options.overwrite)? {
+                let why = shortened(&why, REASON_CHARS_MAX);
+                omissions.note(Omission::Functions, format!("{} ({why})", name_of(&code)));
+            }
         }
         Ok(())
     }
@@ -225,8 +244,8 @@ impl<'o> Copy<'o> {
         &self.progress
     }
 
-    pub(super) fn report(self) -> Report {
-        Report { elapsed: self.elapsed(), counts: self.state.counts }
+    pub(super) fn report(self) -> (Report, Omissions) {
+        (Report { elapsed: self.elapsed(), counts: self.state.counts }, self.state.omissions)
     }
 
     fn elapsed(&self) -> Duration {
@@ -266,7 +285,12 @@ impl<'o> Copy<'o> {
     }
 
     /// The pages of the current database, from its cursor to the end.
-    fn database(&mut self, visit: &mut Visit, target: &mut Target) -> Result<(), Trouble> {
+    fn database(
+        &mut self,
+        visit: &mut Visit,
+        target: &mut Target,
+        has_protected_keys: bool,
+    ) -> Result<(), Trouble> {
         let db = self.state.db;
         while self.state.db == db && self.state.slot_scan.is_visiting() {
             // The rate limits the keys that are copied, not the names that are passed over.
@@ -281,6 +305,9 @@ impl<'o> Copy<'o> {
                 self.pace.wait(std::mem::replace(&mut burst, keys.len()) as u64);
                 let mut storing = Storing { counts, ..self.storing(target).0 };
                 storing.copy_keys(&mut visit.source, db, keys)?;
+                if has_protected_keys {
+                    storing.note_protections(&mut visit.source, db, keys)?;
+                }
                 counts = storing.counts;
             }
             self.state.slot_scan.watch(visit)?;
@@ -335,6 +362,7 @@ impl<'o> Copy<'o> {
             state_file: self.keeps_state.then_some(&self.options.state),
             overwrite: self.options.overwrite,
             progress: &mut self.collection,
+            fingerprint: &mut self.fingerprint,
             unfinished: &self.unfinished,
         };
         (storing, self.file.as_ref().map_or(&[], |file| &file.page))
@@ -378,11 +406,8 @@ impl<'o> Copy<'o> {
             copied?;
             self.file.iter_mut().for_each(|file| file.page.clear());
         }
-        self.file
-            .as_ref()
-            .and_then(|file| left_out(file.input.libraries()))
-            .inspect(|note| self.progress.say(note));
-        Ok(())
+        let libraries = self.file.as_ref().map(|file| file.input.libraries().to_vec());
+        self.copy_libraries(&mut target, Ok(libraries.unwrap_or_default()))
     }
 
     /// An error of the file, with the number of keys that were copied before.

@@ -14,11 +14,11 @@ use emberkeep_storage::{DataType, Element, UnixMillis};
 
 use super::{
     connection::Trouble,
-    source::{BATCH_BYTES, Lifetime, Source, batches, bulks, page},
+    source::{BATCH_BYTES, Kind, Lifetime, Source, Text, Value, batches, bulks, page},
     spool::Spool,
     stream::{self, Asker},
 };
-use crate::rdb::{collection::Decoder, payload, string::LEN_MAX};
+use crate::rdb::{TIMED_SET, collection::Decoder, payload, string::LEN_MAX};
 
 /// A collection that takes more memory is read in pages.
 const DUMPED_BYTES_MAX: u64 = 64 << 20;
@@ -40,9 +40,13 @@ pub struct Wanted<'k> {
     bytes: u64,
 }
 
-/// A collection as it was read.
+/// A key as it was read.
 #[derive(Debug)]
 pub enum Fetched {
+    /// A string.
+    Text(Text),
+    /// A type that is not copied.
+    Other(String),
     /// The elements, and the TTL in milliseconds.
     Collection(Spool, Option<u64>),
     /// The key has expired or was deleted meanwhile.
@@ -65,6 +69,8 @@ impl Fetched {
 pub(super) enum Stop {
     Moved,
     Changed,
+    /// Members of the set have TTLs.
+    TimedSet,
     /// The server has answered with this error.
     Refused(String),
     Trouble(Trouble),
@@ -77,6 +83,42 @@ impl From<Trouble> for Stop {
 }
 
 impl Source {
+    /// Reads keys of any type, and passes each to `each`. Memory holds one batch of them.
+    pub fn read(
+        &mut self,
+        keys: &[Vec<u8>],
+        lifetime: Lifetime,
+        mut each: impl FnMut(&[u8], Fetched) -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        let (mut strings, mut collections) = (Vec::new(), Vec::new());
+        for (key, kind) in keys.iter().zip(self.kinds(keys)?) {
+            match kind {
+                Kind::Text(len) => strings.push((&key[..], len)),
+                Kind::Collection(data_type) => collections.push((&key[..], data_type)),
+                Kind::Other(kind) => each(key, Fetched::Other(kind))?,
+                Kind::Gone => each(key, Fetched::Gone)?,
+                Kind::Moved => each(key, Fetched::Moved)?,
+            }
+        }
+        for batch in batches(strings) {
+            for (key, value) in batch.iter().zip(self.values(&batch, lifetime)?) {
+                let fetched = match value {
+                    Value::Text(text) => Fetched::Text(text),
+                    Value::Changed => Fetched::Changed,
+                    Value::Gone => Fetched::Gone,
+                    Value::Moved => Fetched::Moved,
+                };
+                each(key, fetched)?;
+            }
+        }
+        for batch in self.plan(&collections)? {
+            for (wanted, fetched) in batch.iter().zip(self.collections(&batch, lifetime)?) {
+                each(wanted.key, fetched)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Groups keys so that the collections of each group can be requested at once.
     pub fn plan<'k>(&mut self, keys: &[(&'k [u8], DataType)]) -> Result<Vec<Vec<Wanted<'k>>>, Trouble> {
         for (key, data_type) in keys {
@@ -138,6 +180,7 @@ impl Source {
                 Ok(fetched) => return Ok(fetched),
                 Err(Stop::Moved) => return Ok(Fetched::Moved),
                 Err(Stop::Changed) => return Ok(Fetched::Changed),
+                Err(Stop::TimedSet) => return Ok(Fetched::Other(TIMED_SET.to_owned())),
                 Err(Stop::Refused(text)) => return Err(self.connection.refused(&text)),
                 Err(Stop::Trouble(trouble)) => return Err(trouble),
             }
@@ -227,7 +270,7 @@ impl Source {
         Ok((page.cursor, page.keys))
     }
 
-    /// The elements in the words of a page. Asks for the deadlines of fields.
+    /// The elements in the words of a page. Asks for the deadlines of fields and members.
     fn elements<'w>(
         &mut self,
         key: &[u8],
@@ -246,27 +289,31 @@ impl Source {
         let width = if matches!(data_type, DataType::List | DataType::Set) { 1 } else { 2 };
         let elements: Option<Vec<_>> = words.chunks(width).map(element).collect();
         let elements = elements.ok_or_else(|| self.connection.unexpected("a scan of a key", &Reply::Nil))?;
-        if data_type != DataType::Hash || elements.is_empty() {
-            return Ok(elements);
-        }
+        let (command, word) = match data_type {
+            _ if elements.is_empty() => return Ok(elements),
+            DataType::Hash => ("HPEXPIRETIME", "FIELDS"),
+            DataType::Set if self.connection.may_have_timed_members()? => ("SPEXPIRETIME", "MEMBERS"),
+            _ => return Ok(elements),
+        };
         let count = elements.len().to_string();
-        let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
+        let mut request = vec![command.as_bytes(), key, word.as_bytes(), count.as_bytes()];
         request.extend(elements.iter().map(|field| field.name));
         let ends = match self.ask_about_key(&request) {
-            // This server has no TTLs for fields.
+            // This server has no such TTLs.
             Err(Stop::Refused(text)) if text.starts_with("ERR unknown command") => return Ok(elements),
             reply => match reply? {
                 Reply::Array(ends) if ends.len() == elements.len() => ends,
-                reply => return Err(self.connection.unexpected("HPEXPIRETIME", &reply).into()),
+                reply => return Err(self.connection.unexpected(command, &reply).into()),
             },
         };
         let timed = |(field, end)| match end {
             Reply::Int(-2) => None,
             Reply::Int(-1) => Some(Ok(field)),
+            Reply::Int(0..) if data_type == DataType::Set => Some(Err(Stop::TimedSet)),
             Reply::Int(at @ 0..) => {
                 Some(Ok(Element { deadline: Some(UnixMillis(at.unsigned_abs())), ..field }))
             }
-            reply => Some(Err(self.connection.unexpected("HPEXPIRETIME", &reply).into())),
+            reply => Some(Err(self.connection.unexpected(command, &reply).into())),
         };
         elements.into_iter().zip(ends).filter_map(timed).collect()
     }

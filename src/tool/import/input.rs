@@ -25,6 +25,8 @@ use crate::{
 const BUFFER: usize = 256 << 10;
 /// A line may hold the longest value with every byte escaped in six, and this much beside it.
 const LINE_OVERHEAD: u64 = 4 << 20;
+/// An earlier deadline, which is before March 1973, was given in another unit.
+const DEADLINE_MIN: u64 = 100_000_000_000;
 
 type Source = BufReader<Box<dyn Read>>;
 
@@ -49,10 +51,13 @@ pub struct Entry {
     pub value: Value,
     /// In milliseconds since 1970. It may be in the past.
     pub expires: Option<u64>,
+    /// `BLESS` has protected it from eviction.
+    pub is_protected: bool,
 }
 
 pub enum Value {
-    Text(Vec<u8>),
+    /// A string, with its content type.
+    Text(Vec<u8>, Option<String>),
     Part(Part),
     /// It has a string of this length, which was skipped. Parts of it may have come before.
     TooLong(u64),
@@ -69,7 +74,13 @@ impl Entry {
     fn of_part(mut part: Part) -> Entry {
         part.deadline = part.deadline.map(|at| at.min(UnixMillis(DEADLINE_MAX)));
         let expires = part.deadline.map(|at| at.0);
-        Entry { db: part.database, key: part.key.clone(), expires, value: Value::Part(part) }
+        Entry {
+            db: part.database,
+            key: part.key.clone(),
+            expires,
+            value: Value::Part(part),
+            is_protected: false,
+        }
     }
 
     /// Whether its key is complete with it.
@@ -156,9 +167,9 @@ impl Input {
         })
     }
 
-    /// The names of the function libraries that were passed over.
+    /// The code of the function libraries so far.
     pub fn libraries(&self) -> &[Vec<u8>] {
-        if let Format::Rdb(reader) = &self.format { reader.libraries() } else { &[] }
+        if let Format::Rdb(reader) = &self.format { reader.codes() } else { &[] }
     }
 
     /// The next entry; `None` at the end, after all checks.
@@ -190,7 +201,9 @@ impl Input {
                 }
                 let in_line = |why: &str| damaged(name, &format!("{why}, line={number}"));
                 let item = read_item(&line).map_err(|e| in_line(e.detail()))?;
-                self.sequence.check(&item).map_err(|why| in_line(&why))?;
+                check_deadlines(&item)
+                    .and_then(|()| self.sequence.check(&item))
+                    .map_err(|why| in_line(&why))?;
                 match item {
                     Item::Part(part) => {
                         self.ready = part.divided().into();
@@ -203,7 +216,11 @@ impl Input {
                         return Ok(Some(Entry {
                             db: record.database.into(),
                             key: record.key.into_owned(),
-                            value: Value::Text(record.value.into_owned()),
+                            value: Value::Text(
+                                record.value.into_owned(),
+                                record.content_type.map(String::from),
+                            ),
+                            is_protected: false,
                             expires: record.deadline.map(|at| at.0),
                         }));
                     }
@@ -224,12 +241,12 @@ pub(super) fn next_of_rdb(
             let Some(rdb::Entry { db, key, value, expires }) = reader.next_entry()? else { return Ok(None) };
             let Some(data_type) = reader.data_type() else {
                 let value = match value {
-                    rdb::Value::Text(text) => Value::Text(text),
+                    rdb::Value::Text(text) => Value::Text(text, reader.content_type().map(str::to_owned)),
                     rdb::Value::Other(kind) => {
                         reader.skipped_len().map_or(Value::Other(kind), Value::TooLong)
                     }
                 };
-                return Ok(Some(Entry { db, key, value, expires }));
+                return Ok(Some(Entry { db, key, value, expires, is_protected: reader.is_protected() }));
             };
             Part::first(db, &key, expires.map(UnixMillis), data_type)
         }
@@ -241,14 +258,32 @@ pub(super) fn next_of_rdb(
         full = (!part.elements.has_room(&element)).then(|| part.split_off());
         part.elements.push(&element);
     }
-    Ok(Some(match (reader.skipped_len(), full) {
+    let entry = match (reader.skipped_len(), full) {
         (Some(len), _) => Entry { value: Value::TooLong(len), ..Entry::of_part(part) },
         (None, Some(full)) => {
             *open = Some(part);
             Entry::of_part(full)
         }
         (None, None) => Entry::of_part(part),
-    }))
+    };
+    Ok(Some(Entry { is_protected: reader.is_protected(), ..entry }))
+}
+
+/// Refuses a deadline in seconds, which would drop its key or field as expired.
+fn check_deadlines(item: &Item<'_>) -> Result<(), String> {
+    let earliest = match item {
+        Item::String(record) => record.deadline,
+        Item::Part(part) => {
+            part.elements.iter().filter_map(|element| element.deadline).chain(part.deadline).min()
+        }
+    };
+    match earliest {
+        Some(UnixMillis(at @ ..DEADLINE_MIN)) => {
+            let year = 1970 + at / 31_557_600_000;
+            Err(format!("expires_at must be in milliseconds since 1970, and {at} lies in the year {year}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The first bytes of the content, and all of it: decompressed, and without a byte order mark.

@@ -6,7 +6,7 @@
 //!
 //! The import has the guarantee of SCAN: a key that is in the source from the beginning to the end is copied. Writes
 //! to the source during the import may be copied or not. Without `overwrite`, keys that the target has are not
-//! changed, so copying them again does no harm.
+//! changed, so copying them again does no harm. They are compared with those of the source.
 //!
 //! Either connection may fail at any byte: then the import connects again and repeats the page.
 //!
@@ -20,16 +20,18 @@
 //! | `origin`, `input` | a server or a file; the formats of files |
 //! | `source`, `target` | the requests to each side |
 //! | `fetch`, `spool`, `upload` | collections: reading them, keeping them meanwhile, writing large ones |
+//! | `compare`, `fingerprint`, `libraries` | keys that the target has already; functions |
+//! | `download` | a dump of an Emberkeep, for `export` |
 //! | `slot_scan` | the primaries of a source that is a cluster |
 //! | `connection`, `address` | pipelines over one blocking connection; addresses |
 //! | `refusal` | the error replies that a retry may end |
 //! | `follow`, `writes` | the other kind of import, which repeats every write of its source |
-//! | `state`, `report` | the progress: saved for the next run, and at the end |
+//! | `state`, `report`, `omissions` | the progress: saved for the next run, and at the end; what the copy lacks |
 //!
 //! The target must be emberkeep: any other server is refused before the first write. Keys that the target
 //! evicts during the import are counted, and make it incomplete.
 //!
-//! Not copied: arrays and the types of modules. They are counted. Function libraries are named.
+//! Not copied: the types that Emberkeep lacks, and the protection of `BLESS`. They are reported as omissions.
 
 #![expect(
     clippy::disallowed_methods,
@@ -38,15 +40,19 @@
 
 pub mod address;
 mod clock;
+mod compare;
 pub(super) mod connection;
 mod copy;
+pub(super) mod download;
 mod elements;
 pub(super) mod fetch;
+mod fingerprint;
 pub(crate) mod follow;
 mod input;
 pub(crate) mod interrupt;
 pub(super) mod libraries;
 pub(super) mod name;
+pub(crate) mod omissions;
 pub mod origin;
 mod page;
 mod refusal;
@@ -64,7 +70,8 @@ pub(crate) mod writes;
 use std::{path::PathBuf, thread, time::Duration};
 
 use self::{
-    address::Address, connection::Trouble, copy::Copy, interrupt::Unfinished, origin::Origin, state::State,
+    address::Address, connection::Trouble, copy::Copy, interrupt::Unfinished, omissions::Omissions,
+    origin::Origin, state::State,
 };
 pub use self::{report::Report, state::Counts};
 pub use crate::compat::import::*;
@@ -98,17 +105,20 @@ pub struct Options {
 /// Copies everything. Then the state file is removed.
 ///
 /// # Errors
-/// `InvalidArgument` if the state is of another import; else `Io`: the state is kept, and another call continues from
+/// `InvalidArgument` if the state is of another import; `Behind` if the copy lacks something; else `Io`: the state is kept, and another call continues from
 /// there.
 pub fn run(options: &Options) -> Result<Report> {
-    let (report, doubt) = run_with_doubt(options, Unfinished::default())?;
-    doubt.map_or(Ok(report), |why| {
+    let (report, doubt, omissions) = run_with_doubt(options, Unfinished::default())?;
+    all_doubts([doubt, omissions.text()]).map_or(Ok(report), |why| {
         Err(Error::new(Code::Behind, format!("the import may be incomplete: {why}")))
     })
 }
 
-/// Runs an import. Also returns why keys may be missing, or have wrong TTLs.
-pub(crate) fn run_with_doubt(options: &Options, unfinished: Unfinished) -> Result<(Report, Option<String>)> {
+/// Runs an import. Also returns why keys may be missing, or have wrong TTLs, and what was left out.
+pub(crate) fn run_with_doubt(
+    options: &Options,
+    unfinished: Unfinished,
+) -> Result<(Report, Option<String>, Omissions)> {
     let keeps_state = options.source.is_repeatable();
     let earlier = if keeps_state { State::load(options)? } else { None };
     let mut copy = Copy::new(options, keeps_state, earlier, unfinished);
@@ -144,7 +154,8 @@ pub(crate) fn run_with_doubt(options: &Options, unfinished: Unfinished) -> Resul
         State::remove(&options.state)?;
     }
     let doubt = copy.doubt();
-    Ok((copy.report(), doubt))
+    let (report, omissions) = copy.report();
+    Ok((report, doubt, omissions))
 }
 
 /// Joins the doubts into one text.

@@ -8,7 +8,8 @@ use super::{
     connection::Trouble,
     fetch::{Fetched, RESTLESS},
     input::{self, Input},
-    source::{About, BATCH_BYTES, Kind, Lifetime, Source, Value, batches},
+    omissions::Omission,
+    source::{About, BATCH_BYTES, Kind, Lifetime, Source, Text, Value, batches},
     storing::{Batch, Storing},
     target::Entry,
 };
@@ -39,7 +40,7 @@ impl Reading {
             if is_wanted {
                 bytes += entry.key.len() as u64;
                 bytes += match &entry.value {
-                    input::Value::Text(value) => value.len() as u64,
+                    input::Value::Text(value, _) => value.len() as u64,
                     input::Value::Part(part) if part.is_whole() => part.elements.bytes().len() as u64,
                     // A part ends the page, because only the last part that was written can be repeated.
                     input::Value::Part(_) => BATCH_BYTES,
@@ -57,17 +58,35 @@ impl Storing<'_> {
     pub fn copy_entries(&mut self, page: &[input::Entry]) -> Result<(), Trouble> {
         for of_db in page.chunk_by(|a, b| a.db == b.db) {
             let (db, mut batch) = (of_db[0].db, Batch::with_capacity(of_db.len()));
-            for input::Entry { key, value, expires, .. } in of_db {
+            for input::Entry { key, value, expires, is_protected, .. } in of_db {
+                if *is_protected {
+                    self.omit(Omission::Protections, db, key);
+                }
                 match value {
-                    input::Value::Text(value) => {
-                        self.string(db, Entry::string(key, Cow::Borrowed(value), *expires), &mut batch);
+                    input::Value::Text(value, content_type) => {
+                        let entry = Entry::string(key, Cow::Borrowed(value), content_type.clone(), *expires);
+                        self.string(db, entry, &mut batch);
                     }
                     input::Value::Part(part) => self.part(key, part, &mut batch)?,
                     input::Value::TooLong(len) => self.too_long(db, key, *len)?,
-                    input::Value::Other(kind) => self.counts.skip(db, key, kind),
+                    input::Value::Other(kind) => self.skip(db, key, kind),
                 }
             }
             self.flush(db, &mut batch)?;
+        }
+        Ok(())
+    }
+
+    /// Notes those of these keys that the server never evicts.
+    pub fn note_protections(
+        &mut self,
+        source: &mut Source,
+        db: u32,
+        keys: &[Vec<u8>],
+    ) -> Result<(), Trouble> {
+        for (key, _) in keys.iter().zip(source.are_protected(keys)?).filter(|(_, is_protected)| *is_protected)
+        {
+            self.omit(Omission::Protections, db, key);
         }
         Ok(())
     }
@@ -84,7 +103,7 @@ impl Storing<'_> {
                 Kind::Collection(data_type) => collections.push((&key[..], data_type)),
                 Kind::Gone => self.counts.expired += 1,
                 Kind::Moved => {}
-                Kind::Other(kind) => self.counts.skip(db, key, &kind),
+                Kind::Other(kind) => self.skip(db, key, &kind),
             }
         }
         for keys in batches(strings) {
@@ -92,12 +111,13 @@ impl Storing<'_> {
             let (now, mut batch) = (self.target.now(), Batch::new());
             for (key, value) in keys.iter().zip(source.values(&keys, Lifetime::Left)?) {
                 match value {
-                    Value::Text(value, left) => {
-                        self.string(db, Entry::string(key, Cow::Owned(value), end(now, left)), &mut batch);
+                    Value::Text(Text { value, expires: left, content_type }) => {
+                        let entry = Entry::string(key, Cow::Owned(value), content_type, end(now, left));
+                        self.string(db, entry, &mut batch);
                     }
                     Value::Gone => self.counts.expired += 1,
                     Value::Moved => {}
-                    Value::Changed => self.counts.skip(db, key, CHANGED),
+                    Value::Changed => self.counts.refuse(db, key, CHANGED),
                 }
             }
             self.flush(db, &mut batch)?;
@@ -119,7 +139,8 @@ impl Storing<'_> {
                     }
                     Fetched::Gone => self.counts.expired += 1,
                     Fetched::Moved => {}
-                    Fetched::Changed => self.counts.skip(db, key, CHANGED),
+                    Fetched::Changed | Fetched::Text(_) => self.counts.refuse(db, key, CHANGED),
+                    Fetched::Other(kind) => self.skip(db, key, &kind),
                     Fetched::Restless => self.counts.refuse(db, key, RESTLESS),
                 }
             }
@@ -129,7 +150,7 @@ impl Storing<'_> {
     }
 }
 
-const CHANGED: &str = "changed its type";
+const CHANGED: &str = "it changed its type while it was read";
 
 fn end(now: u64, left: Option<u64>) -> Option<u64> {
     left.map(|left| now.saturating_add(left))

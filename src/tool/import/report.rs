@@ -17,9 +17,9 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the target has everything that can be copied. Types that are not copied do not count.
+    /// Whether the target has received every key that it lacked.
     pub fn is_whole(&self) -> bool {
-        self.counts.refused == 0 && self.counts.evicted == 0
+        self.counts.refused == 0 && self.counts.evicted == 0 && self.counts.skipped.is_empty()
     }
 
     /// For people. Each line ends with a newline.
@@ -66,9 +66,10 @@ mod tests {
     #[test]
     fn a_report_names_what_was_not_copied_and_why() {
         let mut counts = Counts { copied: 7, bytes: 2048, already_there: 2, expired: 1, ..Counts::default() };
+        assert!(Report { counts: counts.clone(), elapsed: Duration::ZERO }.is_whole());
         counts.skip(0, b"jobs", "list");
         let whole = Report { counts: counts.clone(), elapsed: Duration::from_millis(1500) };
-        assert!(whole.is_whole());
+        assert!(!whole.is_whole());
         for words in [
             "7 keys, 2 KiB, in 1.5 s",
             "there  2",

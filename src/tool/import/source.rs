@@ -9,7 +9,10 @@ use super::{
     address::Address,
     connection::{Connection, Trouble},
 };
-use crate::placement::{ServedSince, Slots};
+use crate::{
+    name,
+    placement::{ServedSince, Slots},
+};
 
 /// The server that is copied from.
 #[derive(Debug)]
@@ -18,6 +21,8 @@ pub struct Source {
     db: Option<u32>,
     /// A transaction may have keys of one slot only.
     is_cluster: bool,
+    /// It is an Emberkeep that reports the content types of strings.
+    has_content_types: bool,
     /// Slots of keys that were not read, because the server has sent the request elsewhere.
     pub(super) redirected: Slots,
 }
@@ -84,11 +89,20 @@ pub enum Kind {
     Other(String),
 }
 
+/// A string with its attributes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Text {
+    pub value: Vec<u8>,
+    /// Its [`Lifetime`] in milliseconds; `None`: until it is deleted.
+    pub expires: Option<u64>,
+    pub content_type: Option<String>,
+}
+
 /// A value as it was read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Bytes, and their lifetime in milliseconds; `None`: until they are deleted.
-    Text(Vec<u8>, Option<u64>),
+    /// A string.
+    Text(Text),
     /// The key has expired or was deleted meanwhile.
     Gone,
     /// Another node has the key now.
@@ -144,8 +158,14 @@ impl Source {
         Connection::open_within("source", address, Duration::from_secs(2)).map(Source::on)
     }
 
-    fn on(connection: Connection) -> Source {
-        Source { connection, db: None, is_cluster: false, redirected: Slots::default() }
+    pub(super) fn on(connection: Connection) -> Source {
+        Source {
+            connection,
+            db: None,
+            is_cluster: false,
+            has_content_types: false,
+            redirected: Slots::default(),
+        }
     }
 
     /// Its primary or its replicas, and the primaries of its cluster if [`about`](Self::about) has found one.
@@ -166,7 +186,7 @@ impl Source {
     /// `Lost` or `Fatal`.
     pub fn about(&mut self) -> Result<About, Trouble> {
         let about = about(&mut self.connection, &["server", "keyspace", "replication"])?;
-        self.is_cluster = about.is_cluster;
+        (self.is_cluster, self.has_content_types) = (about.is_cluster, about.server_name == name::PRODUCT);
         Ok(about)
     }
 
@@ -209,15 +229,37 @@ impl Source {
         std::mem::take(&mut self.redirected)
     }
 
+    /// Chooses the database of the following reads.
+    pub fn select(&mut self, db: u32) -> Result<(), Trouble> {
+        if self.db != Some(db) {
+            self.connection.ask(&[b"SELECT", db.to_string().as_bytes()])?;
+            self.db = Some(db);
+        }
+        Ok(())
+    }
+
+    /// Whether `BLESS` of Redis 8.12 protects any of its keys from eviction.
+    pub fn has_protected_keys(&mut self) -> Result<bool, Trouble> {
+        Ok(number(&self.connection.text("INFO", "stats")?, "blessed_keys") > 0)
+    }
+
+    /// Whether each of these keys is protected. One about which the server refuses to answer counts as protected.
+    pub fn are_protected(&mut self, keys: &[Vec<u8>]) -> Result<Vec<bool>, Trouble> {
+        keys.iter().for_each(|key| self.connection.stage(&[b"BLESS", b"GET", key]));
+        let is_protected = |reply: &Reply| match reply {
+            Reply::Array(flags) => !flags.is_empty(),
+            Reply::Error(text) => text.starts_with("NOPERM"),
+            _ => false,
+        };
+        Ok(self.connection.send()?.iter().map(is_protected).collect())
+    }
+
     /// A page of keys of a database, about `count` of them.
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn scan(&mut self, db: u32, cursor: u64, pattern: Option<&str>, count: u64) -> Result<Page, Trouble> {
-        if self.db != Some(db) {
-            self.connection.ask(&[b"SELECT", db.to_string().as_bytes()])?;
-            self.db = Some(db);
-        }
+        self.select(db)?;
         let (cursor, count) = (cursor.to_string(), count.to_string());
         let mut words = vec![&b"SCAN"[..], cursor.as_bytes(), b"COUNT", count.as_bytes()];
         if let Some(pattern) = pattern {
@@ -262,7 +304,7 @@ impl Source {
     /// # Errors
     /// `Lost` or `Fatal`.
     pub fn values(&mut self, keys: &[&[u8]], lifetime: Lifetime) -> Result<Vec<Value>, Trouble> {
-        let command = lifetime.command();
+        let (command, width) = (lifetime.command(), 2 + usize::from(self.has_content_types));
         let groups: Vec<&[&[u8]]> =
             keys.chunks(if self.is_cluster { 1 } else { keys.len().max(1) }).collect();
         for group in &groups {
@@ -270,12 +312,15 @@ impl Source {
             for key in *group {
                 self.connection.stage(&[b"GET", key]);
                 self.connection.stage(&[command.as_bytes(), key]);
+                if self.has_content_types {
+                    self.connection.stage(&[b"OBJECT", b"MEDIATYPE", key]);
+                }
             }
             self.connection.stage(&[b"EXEC"]);
         }
         let (mut replies, mut values) = (self.connection.send()?.into_iter(), Vec::with_capacity(keys.len()));
         for group in groups {
-            let mut replies: Vec<Reply> = replies.by_ref().take(2 * group.len() + 2).collect();
+            let mut replies: Vec<Reply> = replies.by_ref().take(width * group.len() + 2).collect();
             // `EXEC` only says that there was one.
             let error = replies
                 .iter()
@@ -285,11 +330,20 @@ impl Source {
                 (Some(text), _) if Shards::is_redirect(&text) || text.starts_with("CROSSSLOT") => {
                     values.extend(group.iter().map(|_| Value::Moved));
                 }
+                // Release 0.3.0 does not report content types.
+                (Some(text), _) if self.has_content_types && text.starts_with("ERR unknown subcommand") => {
+                    self.has_content_types = false;
+                    return self.values(keys, lifetime);
+                }
                 (Some(text), _) => return Err(self.connection.refused(&text)),
-                (None, Reply::Array(replies)) if replies.len() == 2 * group.len() => {
+                (None, Reply::Array(replies)) if replies.len() == width * group.len() => {
                     let mut replies = replies.into_iter();
                     while let (Some(value), Some(lifetime)) = (replies.next(), replies.next()) {
-                        values.push(self.value(value, command, &lifetime)?);
+                        let content_type = match self.has_content_types.then(|| replies.next()).flatten() {
+                            Some(Reply::Bulk(bytes)) => String::from_utf8(bytes).ok(),
+                            _ => None,
+                        };
+                        values.push(self.value(value, (command, &lifetime), content_type)?);
                     }
                 }
                 (None, reply) => return Err(self.connection.unexpected("EXEC", &reply)),
@@ -300,11 +354,15 @@ impl Source {
         Ok(values)
     }
 
-    fn value(&self, value: Reply, command: &str, lifetime: &Reply) -> Result<Value, Trouble> {
+    fn value(
+        &self,
+        value: Reply,
+        (command, lifetime): (&str, &Reply),
+        content_type: Option<String>,
+    ) -> Result<Value, Trouble> {
         match (value, lifetime) {
-            (Reply::Bulk(bytes), Reply::Int(-1)) => Ok(Value::Text(bytes, None)),
-            (Reply::Bulk(bytes), &Reply::Int(ms)) if ms > 0 => {
-                Ok(Value::Text(bytes, Some(ms.unsigned_abs())))
+            (Reply::Bulk(value), &Reply::Int(ms @ (-1 | 1..))) => {
+                Ok(Value::Text(Text { value, expires: u64::try_from(ms).ok(), content_type }))
             }
             (Reply::Bulk(_), Reply::Int(0 | -2)) | (Reply::Nil, _) => Ok(Value::Gone),
             (Reply::Error(text), _) if Shards::is_redirect(&text) => Ok(Value::Moved),

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Options,
     connection::Trouble,
+    omissions::Omissions,
     slot_scan::SlotScan,
     target::{ResumeProbe, Target},
 };
@@ -30,7 +31,7 @@ const NAMES_MAX: usize = 5;
 /// Longer names are cut.
 const NAME_CHARS_MAX: usize = 60;
 /// Longer reasons for a refusal are cut.
-const REASON_CHARS_MAX: usize = 120;
+pub(super) const REASON_CHARS_MAX: usize = 120;
 
 /// What the file holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +61,9 @@ pub struct State {
     pub clock_doubt: Option<String>,
     /// The results for the keys so far.
     pub counts: Counts,
+    /// What the copy lacks so far.
+    #[serde(default)]
+    pub omissions: Omissions,
     /// Time that all runs took together.
     pub elapsed_ms: u64,
 }
@@ -122,11 +126,11 @@ fn note(names: &mut Vec<String>, text: impl FnOnce() -> String) {
 }
 
 /// A key for people, with control characters escaped.
-fn name(db: u32, key: &[u8]) -> String {
+pub(super) fn name(db: u32, key: &[u8]) -> String {
     format!("db{db} \"{}\"", shortened(&String::from_utf8_lossy(key), NAME_CHARS_MAX))
 }
 
-fn shortened(text: &str, chars_max: usize) -> String {
+pub(super) fn shortened(text: &str, chars_max: usize) -> String {
     let mut short: String = text.chars().take(chars_max).flat_map(char::escape_debug).collect();
     if text.chars().nth(chars_max).is_some() {
         short.push('…');
@@ -149,6 +153,7 @@ impl State {
             unfinished: None,
             clock_doubt: None,
             counts: Counts::default(),
+            omissions: Omissions::default(),
             elapsed_ms: 0,
         }
     }

@@ -6,8 +6,10 @@ use emberkeep_storage::Element;
 
 use super::{
     connection::Trouble,
+    fingerprint::Fingerprint,
     interrupt::Unfinished,
-    state::{Counts, State},
+    omissions::Omission,
+    state::{Counts, State, name},
     target::{Entry, ResumeProbe, Stored, Target},
     upload::{CHANGED, Upload},
 };
@@ -37,6 +39,8 @@ pub struct Storing<'a> {
     pub state_file: Option<&'a Path>,
     pub overwrite: bool,
     pub progress: &'a mut Progress,
+    /// Of the parts of that collection so far.
+    pub fingerprint: &'a mut Fingerprint,
     pub unfinished: &'a Unfinished,
     /// The counts of the state, with this page so far.
     pub counts: Counts,
@@ -54,6 +58,24 @@ impl Storing<'_> {
         }
     }
 
+    /// Counts a key of a type that is not copied.
+    pub fn skip(&mut self, db: u32, key: &[u8], kind: &str) {
+        self.counts.skip(db, key, kind);
+        self.omit(Omission::Types, db, key);
+    }
+
+    pub fn omit(&mut self, kind: Omission, db: u32, key: &[u8]) {
+        self.state.omissions.note(kind, name(db, key));
+    }
+
+    /// Compares keys that the target has kept.
+    fn compare(&mut self, db: u32, kept: &[(&[u8], Fingerprint)]) -> Result<(), Trouble> {
+        for key in self.target.differing(db, kept)? {
+            self.omit(Omission::Differences, db, key);
+        }
+        Ok(())
+    }
+
     /// Counts a key that has a string of this length, which was not read.
     pub fn too_long(&mut self, db: u32, key: &[u8], len: u64) -> Result<(), Trouble> {
         self.discard()?;
@@ -67,13 +89,25 @@ impl Storing<'_> {
         let (db, now, expires) = (part.database, self.target.now(), part.deadline.map(|at| at.0));
         let alive = part.elements.iter().filter(|element| element.deadline.is_none_or(|at| at.0 > now));
         let (bytes, len_max) = (part.elements.content_len(), self.target.bulk_len_max() as usize);
+        if !self.overwrite {
+            self.fingerprint.add(part);
+        }
         if part.is_whole()
             && key.len() <= len_max
             && alive.clone().next().is_some()
             && let Some(dump) = payload::of_collection(part.elements.data_type(), alive.clone(), len_max)
         {
             let lasts_until = alive.filter_map(|field| Some(field.deadline?.0)).chain(expires).min();
-            batch.push(Entry { key, value: Cow::Owned(dump), is_dump: true, bytes, expires, lasts_until });
+            let collection = Some(mem::take(self.fingerprint));
+            batch.push(Entry {
+                key,
+                value: Cow::Owned(dump),
+                content_type: None,
+                collection,
+                bytes,
+                expires,
+                lasts_until,
+            });
             return Ok(());
         }
         self.flush(db, batch)?;
@@ -86,6 +120,9 @@ impl Storing<'_> {
             return Ok(());
         }
         self.state.unfinished = None;
+        if !self.overwrite && matches!(self.progress, Progress::Ended(Stored::AlreadyThere)) {
+            self.compare(db, &[(key, self.fingerprint.clone())])?;
+        }
         match &*self.progress {
             Progress::Waiting | Progress::Expired => self.counts.expired += 1,
             Progress::Written { bytes, .. } => count(&mut self.counts, db, key, *bytes, &Stored::Copied),
@@ -140,10 +177,14 @@ impl Storing<'_> {
         batch.retain(|entry| entry.expires.is_none_or(|at| at > now));
         self.counts.expired += (all - batch.len()) as u64;
         let results = self.target.store(db, batch, self.overwrite)?;
+        let mut kept = Vec::new();
         for (entry, stored) in batch.drain(..).zip(results) {
             count(&mut self.counts, db, entry.key, entry.bytes, &stored);
+            if stored == Stored::AlreadyThere {
+                kept.push((entry.key, entry.into_fingerprint()));
+            }
         }
-        Ok(())
+        self.compare(db, &kept)
     }
 }
 

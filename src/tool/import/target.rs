@@ -17,9 +17,10 @@ use super::{
     address::Address,
     clock::ServerTime,
     connection::{Connection, Trouble},
+    fingerprint::Fingerprint,
     origin::Origin,
     refusal::Refusal,
-    source::{self, About},
+    source::{self, About, Source},
 };
 use crate::{
     name,
@@ -46,6 +47,8 @@ pub struct Target {
     seed: Address,
     shards: Shards,
     nodes: HashMap<NodeAddress, Node>,
+    /// The connections that read the keys which a node has already.
+    readers: HashMap<NodeAddress, Source>,
     /// The evictions of the primaries when they were last asked, and the sum of the increases.
     evicted: (HashMap<NodeAddress, u64>, u64),
     /// The probes of the last entries that the target has stored.
@@ -92,8 +95,10 @@ pub struct Entry<'k> {
     pub key: &'k [u8],
     /// Its value.
     pub value: Cow<'k, [u8]>,
-    /// The value is a collection, as `DUMP` returns it.
-    pub is_dump: bool,
+    /// The content type of a string.
+    pub content_type: Option<String>,
+    /// Set if the value is a collection, as `DUMP` returns it.
+    pub collection: Option<Fingerprint>,
     /// What the report counts for the value.
     pub bytes: u64,
     /// When it expires by the target's clock, in milliseconds since 1970.
@@ -103,8 +108,27 @@ pub struct Entry<'k> {
 }
 
 impl<'k> Entry<'k> {
-    pub fn string(key: &'k [u8], value: Cow<'k, [u8]>, expires: Option<u64>) -> Entry<'k> {
-        Entry { key, bytes: value.len() as u64, value, is_dump: false, expires, lasts_until: expires }
+    pub fn string(
+        key: &'k [u8],
+        value: Cow<'k, [u8]>,
+        content_type: Option<String>,
+        expires: Option<u64>,
+    ) -> Entry<'k> {
+        Entry {
+            key,
+            bytes: value.len() as u64,
+            value,
+            content_type,
+            collection: None,
+            expires,
+            lasts_until: expires,
+        }
+    }
+
+    pub fn into_fingerprint(self) -> Fingerprint {
+        self.collection.unwrap_or_else(|| {
+            Fingerprint::of_string(&self.value, self.content_type.as_deref(), self.expires)
+        })
     }
 }
 
@@ -138,6 +162,7 @@ impl Target {
             seed,
             shards,
             nodes,
+            readers: HashMap::new(),
             evicted: Default::default(),
             probes: Vec::new(),
             clock,
@@ -157,6 +182,20 @@ impl Target {
             self.nodes.insert(place.clone(), Node::new(connection, skew));
         }
         Ok(self.nodes.get_mut(place).expect("it was just added"))
+    }
+
+    pub(super) fn reader(&mut self, place: &NodeAddress) -> Result<&mut Source, Trouble> {
+        if !self.readers.contains_key(place) {
+            let mut reader = Source::on(Connection::open("target", &self.seed.at(place))?);
+            reader.about()?;
+            self.readers.insert(place.clone(), reader);
+        }
+        Ok(self.readers.get_mut(place).expect("it was just added"))
+    }
+
+    /// The nodes that take writes.
+    pub(super) fn primaries(&self) -> Vec<NodeAddress> {
+        self.shards.nodes().to_vec()
     }
 
     /// The connection to the node that was named.
@@ -373,7 +412,7 @@ impl Node {
         self.select(db)?;
         for entry in entries {
             let end = entry.expires.map(|ms| ms.to_string());
-            if entry.is_dump {
+            if entry.collection.is_some() {
                 let end = end.as_deref().unwrap_or("0").as_bytes();
                 let words = [&b"RESTORE"[..], entry.key, end, &entry.value, b"ABSTTL", b"REPLACE"];
                 self.connection.stage(&words[..words.len() - usize::from(!overwrite)]);
@@ -385,6 +424,9 @@ impl Node {
             }
             if let Some(end) = &end {
                 words.extend([&b"PXAT"[..], end.as_bytes()]);
+            }
+            if let Some(content_type) = &entry.content_type {
+                words.extend([&b"MEDIATYPE"[..], content_type.as_bytes()]);
             }
             self.connection.stage(&words);
         }

@@ -118,7 +118,7 @@ impl Write {
 
     /// The first key, if the command has keys.
     pub fn key(&self) -> &[u8] {
-        self.word(if self.is(&["XGROUP", "BITOP", "MSETEX"]) { 2 } else { 1 })
+        self.word(if self.is(&["BLESS", "XGROUP", "BITOP", "MSETEX"]) { 2 } else { 1 })
     }
 
     /// Whether the command only advances the position.
@@ -233,7 +233,7 @@ impl<R: Read> Dump<R> {
         };
         self.reader.take_codes().iter().for_each(|code| add(0, &[b"FUNCTION", b"LOAD", code]));
         let Some(entry) = entry else { return Ok(writes) };
-        let Entry { db, key, value, expires } = &entry;
+        let Entry { db, key, value, expires, is_protected } = &entry;
         let refused = |why: String| {
             Err(io::Error::new(
                 io::ErrorKind::Unsupported,
@@ -244,7 +244,15 @@ impl<R: Read> Dump<R> {
             _ if *db >= DATABASES.into() => {
                 return refused(format!("cannot be stored: there are {DATABASES} databases"));
             }
-            Value::Text(text) => add(*db, &[b"SET", key, text]),
+            _ if *is_protected => {
+                return refused(
+                    "is protected by BLESS: clear that, and use --never-evict instead".to_owned(),
+                );
+            }
+            Value::Text(text, None) => add(*db, &[b"SET", key, text]),
+            Value::Text(text, Some(content_type)) => {
+                add(*db, &[b"SET", key, text, b"MEDIATYPE", content_type.as_bytes()]);
+            }
             Value::Part(Part { elements, .. }) => {
                 add(*db, &[b"ELEMENTS", key, elements.data_type().as_str().as_bytes(), elements.bytes()])
             }

@@ -21,6 +21,8 @@ def test_every_type_is_copied_back_and_survives_a_restart_of_redis(site, product
     old, new = site.redis(product, "--save '3600 1'"), site.emberkeep()
     fill(target := new.client(), "redis7" if product == "redis7" else "valkey", "library")
     target.ok("""EVAL "for i = 1, 3000 do redis.call('rpush', 'long', string.rep(i, 200)) end" 0; EXPIRE long 9000""")
+    # Releases differ in the form of this length, and abort on the other one.
+    assert target("XADD boundary 1-1 f", "v" * 16378) == "1-1"
     old.client().ok("SELECT 9; SET stale 1; SAVE")
     back(site, new, old, "--copy").ends(5, "--stop-writes first")
     back(site, new, old, "--stop-writes").ends(5, "has 1 keys and has been without the fence")
@@ -133,13 +135,13 @@ def test_writes_are_not_stopped_for_a_redis_that_cannot_take_the_copy(site, prod
     assert takes_writes(new.client()) and old.client()("LLEN kept") == 1
 
 
-def test_an_export_needs_no_temporary_file_and_does_not_continue_on_other_data(site):
+def test_an_export_needs_no_temporary_directory_and_does_not_continue_on_other_data(site):
     http = site.port()
     primary, _ = site.emberkeep(http=http), site.emberkeep(f"--replica-of 127.0.0.1:{http}")
     until(lambda: "connected_slaves:1" in primary.client()("INFO replication"))
     primary.client().ok("""EVAL "for i = 1, 5000 do redis.call('set', i, i) end" 0""")
     site.run(f"env TMPDIR=missing emberkeep export all.rdb --from {primary.url}").ends(0, "exported 5000 keys")
-    (proxy := Proxy(primary)).hold(nth(3, b"SCAN"))
+    (proxy := Proxy(primary)).hold(nth(1, b"SYNC"))
     tool = site.run(f"emberkeep export all.rdb --from {proxy.url}")
     assert proxy.reached.wait(60)
     primary.kill()
@@ -185,7 +187,7 @@ def test_a_copy_continues_when_its_primary_dies_or_hands_over(site, tool, signal
     nodes = [site.emberkeep("--peers " + ",".join(f"127.0.0.1:{peer}" for peer in ports), port) for port in ports]
     primary = until(lambda: next((node for node in nodes if "connected_slaves:2" in node.client()("INFO replication")), None))
     primary.client().ok("""EVAL "for i = 1, 5000 do redis.call('rpush', i, i) end" 0""")
-    (proxy := Proxy(primary)).hold(nth(4, b"SCAN"))
+    (proxy := Proxy(primary)).hold(nth(4, b"SCAN") if tool == "go-back" else nth(1, b"SYNC"))
     if tool == "go-back":
         assert old.client()
         back(site, primary, old, "--stop-writes").ends(0)

@@ -25,7 +25,7 @@ pub(super) struct Digest {
     /// The sum of the hashes of the key's parts, so that their order does not matter.
     content: u64,
     deadline: Option<i64>,
-    /// The hash of the name, and the deadline, of each field that has one. Sums would not do, because each may differ a little.
+    /// The hash of the name, and the deadline, of each field or member that has one. Sums would not do, because each may differ a little.
     field_deadlines: Vec<(u64, i64)>,
     /// The sum of the delivery counts of pending entries. It only shows that a stream has changed.
     deliveries: i64,
@@ -91,6 +91,7 @@ enum Step {
     Set(Vec<u8>),
     Hash(Vec<u8>),
     FieldDeadlines(Vec<Vec<u8>>),
+    MemberDeadlines(Vec<Vec<u8>>),
     Stream,
     Entries(Vec<u8>),
     Groups,
@@ -115,12 +116,14 @@ impl Step {
             }
             Step::Set(cursor) => connection.stage(&[b"SSCAN", key, cursor, b"COUNT", count]),
             Step::Hash(cursor) => connection.stage(&[b"HSCAN", key, cursor, b"COUNT", count]),
-            Step::FieldDeadlines(names) => {
+            Step::FieldDeadlines(names) | Step::MemberDeadlines(names) => {
                 let count = number(names.len());
+                let [command, word]: [&[u8]; 2] = match self {
+                    Step::FieldDeadlines(_) => [b"HPEXPIRETIME", b"FIELDS"],
+                    _ => [b"SPEXPIRETIME", b"MEMBERS"],
+                };
                 connection.stage(&Vec::from_iter(
-                    [b"HPEXPIRETIME", key, b"FIELDS", &count]
-                        .into_iter()
-                        .chain(names.iter().map(Vec::as_slice)),
+                    [command, key, word, &count].into_iter().chain(names.iter().map(Vec::as_slice)),
                 ));
             }
             Step::Stream => connection.stage(&[b"XINFO", b"STREAM", key]),
@@ -171,9 +174,15 @@ impl Step {
                 let (cursor, words, is_hash) =
                     (bytes(parts.first()?)?.to_vec(), texts(parts.get(1)?)?, matches!(step, Step::Hash(_)));
                 words.chunks(1 + usize::from(is_hash)).for_each(|element| digest.add(element));
-                next.extend((is_hash && !words.is_empty()).then(|| {
-                    Step::FieldDeadlines(words.iter().step_by(2).map(|name| name.to_vec()).collect())
-                }));
+                let names =
+                    Vec::from_iter(words.iter().step_by(1 + usize::from(is_hash)).map(|name| name.to_vec()));
+                if !names.is_empty() {
+                    next.push(if is_hash {
+                        Step::FieldDeadlines(names)
+                    } else {
+                        Step::MemberDeadlines(names)
+                    });
+                }
                 next.extend((cursor != b"0").then_some(if is_hash {
                     Step::Hash(cursor)
                 } else {
@@ -181,7 +190,7 @@ impl Step {
                 }));
             }
             // Older servers lack the command.
-            (Step::FieldDeadlines(names), _) => {
+            (Step::FieldDeadlines(names) | Step::MemberDeadlines(names), _) => {
                 for (name, reply) in names.iter().zip(items(reply).unwrap_or_default()) {
                     if let Some(at) = digest.note_deadline(reply) {
                         digest.add(name);
@@ -229,6 +238,10 @@ pub(super) fn read(connection: &mut Connection, keys: &[&[u8]]) -> Result<Vec<Di
     let mut digests = vec![Digest::default(); keys.len()];
     let mut steps = Vec::from_iter((0..keys.len()).map(|at| (at, Step::Type, PAGE)));
     while !steps.is_empty() {
+        let is_about_members = |(_, step, _): &(usize, Step, usize)| matches!(step, Step::MemberDeadlines(_));
+        if steps.iter().any(is_about_members) && !connection.may_have_timed_members()? {
+            steps.retain(|step| !is_about_members(step));
+        }
         steps.iter().for_each(|(at, step, page)| step.stage(connection, keys[*at], *page));
         connection.flush()?;
         for (at, step, page) in std::mem::take(&mut steps) {

@@ -23,7 +23,6 @@ use crate::tool::import::{
 const ACK_EVERY: Duration = Duration::from_millis(200);
 /// A primary sends a ping every 10 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-const LINE_LEN_MAX: usize = 4096;
 
 /// A replication link. It ends when only its own thread holds a reference to it.
 #[derive(Debug)]
@@ -59,7 +58,7 @@ impl Link {
         let constant: &[u8] = if head == 0 { b"1" } else { b"0" };
         connection.stage(&[b"REPLCONF", b"ACK", constant]);
         connection.flush()?;
-        let answer = line(&mut connection)?;
+        let answer = connection.line()?;
         let (history, dump_offset) = match Vec::from_iter(answer.split(' '))[..] {
             ["+CONTINUE", history] if after.is_some() => (history, None),
             ["+FULLRESYNC", history, offset] if let Ok(offset) = offset.parse() => (history, Some(offset)),
@@ -111,7 +110,7 @@ impl Link {
         if self.dump_offset.is_none() {
             return Ok(());
         }
-        let header = line(connection)?;
+        let header = connection.line()?;
         let (mark, mut left) = match (header.strip_prefix("$EOF:"), header.strip_prefix('$').map(str::parse))
         {
             (Some(mark), _) => (mark.as_bytes(), usize::MAX),
@@ -153,23 +152,6 @@ impl Link {
             }
         }
         Ok(())
-    }
-}
-
-/// The next line that is not empty. A primary sends empty ones while it prepares a dump.
-fn line(connection: &mut Connection) -> Result<String, Trouble> {
-    loop {
-        let bytes = connection.socket.received();
-        let Some(end) = memchr::memchr(b'\n', bytes).or((bytes.len() > LINE_LEN_MAX).then_some(LINE_LEN_MAX))
-        else {
-            connection.socket.receive().map_err(|e| connection.broken(&e))?;
-            continue;
-        };
-        let text = String::from_utf8_lossy(&bytes[..end]).trim().replace(char::is_control, "?");
-        connection.socket.take(end + 1);
-        if !text.is_empty() {
-            return Ok(text);
-        }
     }
 }
 
