@@ -85,9 +85,10 @@ pub fn assert_canonical_payload(frame: &Frame<'_>, payload: &Payload<'_>) {
             emberkeep_storage::inner::format::payload::op_kind(op)
         }
         Payload::Txn(ops) => {
-            let ops: Vec<_> = ops.iter().collect();
-            assert!(!ops.is_empty());
-            encode_txn(&ops, &mut out);
+            let (flushes, ops) = (Vec::from_iter(ops.flushes()), Vec::from_iter(ops.iter()));
+            assert!(!flushes.is_empty() || !ops.is_empty());
+            emberkeep_storage::inner::format::payload::encode_txn_head(&flushes, ops.len() as u64, &mut out);
+            ops.iter().for_each(|op| op.encode(&mut out));
             Kind::Txn
         }
         Payload::Move(ops) => {

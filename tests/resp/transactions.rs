@@ -347,15 +347,26 @@ fn counters_that_many_change_in_transactions_lose_nothing() {
 /// every byte.
 #[test]
 fn at_sampled_cuts_of_the_log_a_transaction_is_there_whole_or_not_at_all() {
+    cut_transaction("DEL before");
+}
+
+/// Regression: the flush was a frame of its own, so a crash could leave an empty database.
+#[test]
+fn at_sampled_cuts_of_the_log_a_flush_is_there_only_with_the_writes_of_its_transaction() {
+    ["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"].into_iter().for_each(cut_transaction);
+}
+
+/// Cuts the log within a transaction that removes the key `before` with this command, and then writes five keys.
+fn cut_transaction(removal: &str) {
     let mut server = Node::start(&["--compress", "none"]);
     let mut client = server.connect();
     client.say("SET before 1");
     let begin = written(&server.data_dir);
     client.say("MULTI");
+    client.say(removal);
     for n in 0..5 {
         client.say(&format!("SET key-{n} value-{n}"));
     }
-    client.say("DEL before");
     assert_eq!(client.say("EXEC").items().len(), 6);
     server.kill();
     let dir = &server.data_dir;
@@ -373,7 +384,7 @@ fn at_sampled_cuts_of_the_log_a_transaction_is_there_whole_or_not_at_all() {
         match (there, before) {
             (5, 0) => whole += 1,
             (0, 1) => none += 1,
-            other => panic!("cut at {cut} of {begin}..{end}: {other:?}"),
+            other => panic!("{removal}: cut at {cut} of {begin}..{end}: {other:?}"),
         }
         copy.kill();
         copy.lose_disk();

@@ -4,7 +4,7 @@
 //! them in one frame, if every key still has the version that was read. Otherwise there is a conflict: nothing was written, and
 //! the caller retries. A conflict means that another write has succeeded, so there is always progress.
 //!
-//! After a crash either all writes of a transaction are present, or none. Exception: a flush is a frame of its own, before them.
+//! After a crash either all writes of a transaction are present, or none.
 //!
 //! Most transactions are a single read or write and need none of this. For them, [`get_only`](Tx::get_only),
 //! [`put_only`](Tx::put_only) and [`add_only`](Tx::add_only) call the engine directly.

@@ -67,7 +67,11 @@ pub fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         }
         (w, 3) if is(w, "DROPSLOTS") => return drop_slots(keys, args, reply),
         // The stored import positions must survive the flush.
-        (w, _) if is(w, "FLUSHALL") => (0..DATABASES).for_each(|database| keys.tx.flush(Some(database))),
+        (w, _) if is(w, "FLUSHALL") => {
+            (0..DATABASES).for_each(|database| keys.tx.flush(Some(database)));
+            // If a crash keeps only the flush, the position has not advanced, and the batch is repeated.
+            keys.tx.allow_split();
+        }
         (name, words) => {
             let command =
                 find(name).ok_or_else(|| Fail::error(format_args!("unknown command '{}'", quoted(name))))?;

@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands that are queued, and then run as one transaction.
 //!
-//! The commands on keys are atomic, even in a crash, but for a flush: a crash may keep it without the writes behind it. If a
-//! watched key has changed, none of them runs. Commands on the server, such as `PUBLISH`, run afterwards.
+//! The commands on keys are atomic, even in a crash. If a watched key has changed, none of them runs. Commands on the server,
+//! such as `PUBLISH`, run afterwards.
 
 use std::ops::Range;
 

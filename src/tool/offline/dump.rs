@@ -107,7 +107,7 @@ impl Selection {
     fn takes(&self, seen: &Seen<'_>, changes: &[Change<'_>]) -> bool {
         let early = self.from.is_some_and(|from| seen.frame.header.lsn < from);
         let of_the_key = |key: &Vec<u8>| match seen.payload {
-            Payload::Flush(namespace) => namespace.is_none_or(|n| n == 0),
+            _ if seen.payload.flushes().any(|namespace| namespace.is_none_or(|n| n == 0)) => true,
             Payload::EvictBefore(_) => true,
             _ => changes.iter().any(|c| c.key.namespace == 0 && c.key.bytes == key.as_slice()),
         };
@@ -180,7 +180,11 @@ fn about(payload: &Payload<'_>) -> String {
         Payload::Remove(Reason::Expired, _) => "expired ".to_owned(),
         Payload::Remove(Reason::Evicted(_), _) => "evicted ".to_owned(),
         Payload::Remove(Reason::Elsewhere, _) => "moved ".to_owned(),
-        Payload::Op(_) | Payload::Txn(_) | Payload::Move(_) => String::new(),
+        Payload::Txn(ops) => ops
+            .flushes()
+            .map(|namespace| ["flush ", &about(&Payload::Flush(namespace)), "; "].concat())
+            .collect(),
+        Payload::Op(_) | Payload::Move(_) => String::new(),
     }
 }
 
@@ -234,6 +238,10 @@ fn as_json(seen: &Seen<'_>, changes: &[Change<'_>], values: bool) -> Value {
         Payload::Op(_) | Payload::Txn(_) | Payload::Move(_) | Payload::Remove(..) => {
             let changes: Vec<Value> = changes.iter().map(|c| change_json(c, values)).collect();
             object.insert("changes".into(), changes.into());
+            let flushed = Vec::from_iter(seen.payload.flushes());
+            if !flushed.is_empty() {
+                object.insert("flushed_namespaces".into(), json!(flushed));
+            }
         }
     }
     line

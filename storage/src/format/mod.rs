@@ -32,6 +32,8 @@ pub(crate) const FORMAT_VERSION_COLLECTIONS: u16 = 2;
 pub(crate) const FORMAT_VERSION_RENAMES: u16 = 3;
 /// The version whose log may name the elements that move from a list by their ranks.
 pub(crate) const FORMAT_VERSION_MOVES: u16 = 4;
+/// The version whose log may hold flushes and ops in one frame.
+pub(crate) const FORMAT_VERSION_FLUSHES: u16 = 5;
 /// The version from which a value must shrink more by default to be compressed.
 pub const FORMAT_VERSION_GAIN: u16 = 4;
 /// The version after [`Engine::upgrade_format`](crate::Engine::upgrade_format). [`FORMAT_VERSION_LATEST`] is newer.

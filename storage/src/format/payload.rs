@@ -3,6 +3,8 @@
 //! ```text
 //! Put, Delete, Touch   one op (format::op) of that kind
 //! Txn, Move            varint count (>= 1), then the ops; at most one op per key
+//! Txn with flushes     from version 5: u8 0, varint count (>= 1), then each as in Flush; varint count (>= 0),
+//!                      then the ops, which apply after the flushes
 //! Remove               u8 reason (1 expired; evicted: 2 byte limit, 4 entry limit, 5 at a start; 6 a copy
 //!                      of an entry that another data set serves), varint count (>= 1), then per entry:
 //!                      varint namespace, varint key length, key, varint version;
@@ -16,7 +18,8 @@
 //! ```
 
 use super::{
-    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_MOVES, FORMAT_VERSION_RENAMES,
+    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_FLUSHES, FORMAT_VERSION_MOVES,
+    FORMAT_VERSION_RENAMES,
     collection::Tag,
     frame::{Frame, Kind},
     op::{Key, Op, decode_key},
@@ -34,6 +37,9 @@ pub const MARK_LEN: usize = 40;
 
 /// Length of the payload that begins a run.
 pub const RUN_START_LEN: usize = 44;
+
+/// Begins a transaction with flushes. No other has this count of ops.
+const WITH_FLUSHES: u8 = 0;
 
 /// Why the engine removed an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -91,7 +97,7 @@ pub struct RunStart {
 pub enum Payload<'a> {
     /// One op.
     Op(Op<'a>),
-    /// Several ops, all or nothing.
+    /// Any [flushes](Ops::flushes) and then several ops, all or nothing.
     Txn(Ops<'a>),
     /// Several ops, all or nothing, on entries of another data set, which move here or have moved away.
     Move(Ops<'a>),
@@ -109,9 +115,12 @@ pub enum Payload<'a> {
     Mark(Mark),
 }
 
-/// The ops of a transaction; every one was checked.
+/// The flushes and the ops of a transaction; every one was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ops<'a>(&'a [u8]);
+pub struct Ops<'a> {
+    flushes: &'a [u8],
+    ops: &'a [u8],
+}
 
 /// The entries of a removal; every one was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,12 +136,20 @@ impl<'a> Ops<'a> {
         while r.remaining() > 0 {
             Op::decode(&mut r)?;
         }
-        Ok(Ops(bytes))
+        Ok(Ops { flushes: &[], ops: bytes })
+    }
+
+    /// The namespaces that are emptied before the ops apply; `None` means all.
+    pub fn flushes(self) -> impl Iterator<Item = Option<u16>> {
+        let mut r = Reader::new(self.flushes);
+        std::iter::from_fn(move || {
+            (r.remaining() > 0).then(|| decode_flush(&mut r).expect("checked by decode"))
+        })
     }
 
     /// The ops in order.
     pub fn iter(self) -> impl Iterator<Item = Op<'a>> {
-        let mut r = Reader::new(self.0);
+        let mut r = Reader::new(self.ops);
         std::iter::from_fn(move || {
             (r.remaining() > 0).then(|| Op::decode(&mut r).expect("checked by decode"))
         })
@@ -164,6 +181,7 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<Payload<'a>, Defect> {
             }
             Payload::Op(op)
         }
+        Kind::Txn if frame.payload.first() == Some(&WITH_FLUSHES) => Payload::Txn(decode_flushing(&mut r)?),
         Kind::Txn => Payload::Txn(decode_ops(&mut r, Kind::Txn)?),
         Kind::Move => Payload::Move(decode_ops(&mut r, Kind::Move)?),
         Kind::Remove => {
@@ -199,7 +217,18 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<Payload<'a>, Defect> {
 }
 
 fn decode_ops<'a>(r: &mut Reader<'a>, kind: Kind) -> Result<Ops<'a>, Defect> {
-    checked(r, |r| decode_op(r, kind).map(drop)).map(Ops)
+    checked(r, |r| decode_op(r, kind).map(drop)).map(|ops| Ops { flushes: &[], ops })
+}
+
+fn decode_flushing<'a>(r: &mut Reader<'a>) -> Result<Ops<'a>, Defect> {
+    r.u8()?;
+    let flushes = checked(r, |r| decode_flush(r).map(drop))?;
+    let mut behind = *r;
+    if behind.varint()? == 0 {
+        *r = behind;
+        return Ok(Ops { flushes, ops: &[] });
+    }
+    decode_ops(r, Kind::Txn).map(|ops| Ops { flushes, ..ops })
 }
 
 /// An op of the log, which holds no parts.
@@ -214,6 +243,16 @@ fn decode_op<'a>(r: &mut Reader<'a>, kind: Kind) -> Result<Op<'a>, Defect> {
 }
 
 impl Payload<'_> {
+    /// The namespaces that it empties, before any of its ops apply; `None` means all.
+    pub fn flushes(&self) -> impl Iterator<Item = Option<u16>> {
+        let (alone, ops) = match *self {
+            Payload::Flush(namespace) => (Some(namespace), None),
+            Payload::Txn(ops) => (None, Some(ops)),
+            _ => (None, None),
+        };
+        alone.into_iter().chain(ops.into_iter().flat_map(Ops::flushes))
+    }
+
     /// The first format version that has all that it holds.
     pub(crate) fn format_version(&self) -> u16 {
         let of_op = |op: Op<'_>| match op {
@@ -224,6 +263,7 @@ impl Payload<'_> {
         };
         match *self {
             Payload::Op(op) => of_op(op),
+            Payload::Txn(ops) if !ops.flushes.is_empty() => FORMAT_VERSION_FLUSHES,
             Payload::Txn(ops) | Payload::Move(ops) => ops.iter().map(of_op).fold(FORMAT_VERSION, u16::max),
             Payload::Config(bytes) => version_of_config(bytes),
             _ => FORMAT_VERSION,
@@ -250,10 +290,20 @@ pub fn op_kind(op: &Op<'_>) -> Kind {
 
 /// Appends the payload of a transaction, or of a move.
 pub fn encode_txn(ops: &[Op<'_>], out: &mut Vec<u8>) {
-    put_varint(out, ops.len() as u64);
+    encode_txn_head(&[], ops.len() as u64, out);
     for op in ops {
         op.encode(out);
     }
+}
+
+/// Appends the part of a transaction's payload that precedes this number of ops.
+pub fn encode_txn_head(flushes: &[Option<u16>], ops: u64, out: &mut Vec<u8>) {
+    if !flushes.is_empty() {
+        out.push(WITH_FLUSHES);
+        put_varint(out, flushes.len() as u64);
+        flushes.iter().for_each(|namespace| encode_flush(*namespace, out));
+    }
+    put_varint(out, ops);
 }
 
 /// Appends the payload of a removal.
@@ -376,7 +426,7 @@ mod tests {
             bytes in proptest::collection::vec(any::<u8>(), 0..120),
         ) {
             match decode(&frame(KINDS[kind], &bytes)) {
-                Ok(Payload::Txn(ops) | Payload::Move(ops)) => prop_assert!(ops.iter().count() > 0),
+                Ok(Payload::Txn(ops) | Payload::Move(ops)) => prop_assert!(ops.flushes().count() + ops.iter().count() > 0),
                 Ok(Payload::Remove(_, entries)) => prop_assert!(entries.iter().count() > 0),
                 _ => {}
             }
@@ -439,6 +489,7 @@ mod tests {
         let mut bytes = Vec::new();
         put_varint(&mut bytes, u64::MAX);
         assert_eq!(decode(&frame(Kind::Txn, &bytes)), Err(Defect::Length));
-        assert_eq!(decode(&frame(Kind::Txn, &[0])), Err(Defect::Length));
+        assert_eq!(decode(&frame(Kind::Move, &[0])), Err(Defect::Length));
+        assert_eq!(decode(&frame(Kind::Txn, &[0, 0, 0])), Err(Defect::Length));
     }
 }

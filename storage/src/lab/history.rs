@@ -134,6 +134,14 @@ impl History {
     }
 
     fn apply(&mut self, state: &mut State, lsn: u64, payload: &Payload<'_>) -> Result<(), String> {
+        for namespace in payload.flushes() {
+            let hit = |name: &Name| *name != config_name() && namespace.is_none_or(|n| n == name.0);
+            let gone: Vec<Name> = state.keys().filter(|name| hit(name)).cloned().collect();
+            for name in gone {
+                state.remove(&name);
+                self.removed(name, lsn);
+            }
+        }
         match payload {
             Payload::Op(op) => self.apply_op(state, lsn, op)?,
             Payload::Txn(ops) | Payload::Move(ops) => {
@@ -182,18 +190,10 @@ impl History {
                     self.removed(name, lsn);
                 }
             }
-            Payload::Flush(namespace) => {
-                let hit = |name: &Name| *name != config_name() && namespace.is_none_or(|n| n == name.0);
-                let gone: Vec<Name> = state.keys().filter(|name| hit(name)).cloned().collect();
-                for name in gone {
-                    state.remove(&name);
-                    self.removed(name, lsn);
-                }
-            }
             Payload::Config(bytes) => {
                 state.insert(config_name(), known_config(lsn, bytes));
             }
-            Payload::RunStart(_) | Payload::Mark(_) => {}
+            Payload::Flush(_) | Payload::RunStart(_) | Payload::Mark(_) => {}
         }
         Ok(())
     }

@@ -87,6 +87,7 @@ impl Salvage {
     }
 
     fn take(&mut self, lsn: u64, payload: &Payload<'_>) {
+        self.flushes += u64::from(payload.flushes().next().is_some());
         match payload {
             Payload::Op(op) => self.op(lsn, op),
             Payload::Txn(ops) | Payload::Move(ops) => ops.iter().for_each(|op| self.op(lsn, &op)),
@@ -97,7 +98,7 @@ impl Salvage {
                 };
                 entries.iter().for_each(|(key, _)| self.change(lsn, change, key));
             }
-            Payload::Flush(_) => self.flushes += 1,
+            Payload::Flush(_) => {}
             // It names no keys, and only means that the cache was full.
             Payload::EvictBefore(_) | Payload::RunStart(_) | Payload::Config(_) | Payload::Mark(_) => {}
         }

@@ -2,6 +2,7 @@
 
 mod draining;
 mod expiry;
+mod flushes;
 mod frozen;
 mod gate;
 mod golden;

@@ -183,6 +183,10 @@ pub(crate) fn records(
     is_wanted: impl Fn(u64) -> bool,
     mut each: impl FnMut(usize, Record),
 ) {
+    for namespace in payload.flushes() {
+        (0..index.stripe_count())
+            .for_each(|stripe| each(stripe, Record { lsn, what: What::Flush(namespace) }));
+    }
     let mut about = |key: Key<'_>, what: &dyn Fn(u64) -> What| {
         let hash = index.hash(key);
         if is_wanted(hash) {
@@ -207,15 +211,11 @@ pub(crate) fn records(
             let evicted = *reason != Reason::Expired;
             entries.iter().for_each(|(key, _version)| about(key, &|hash| removal(hash, key, evicted)));
         }
-        Payload::Flush(namespace) => {
-            (0..index.stripe_count())
-                .for_each(|stripe| each(stripe, Record { lsn, what: What::Flush(*namespace) }));
-        }
         Payload::EvictBefore(before) => {
             (0..index.stripe_count())
                 .for_each(|stripe| each(stripe, Record { lsn, what: What::EvictBefore(*before) }));
         }
-        Payload::Config(_) | Payload::RunStart(_) | Payload::Mark(_) => {}
+        Payload::Flush(_) | Payload::Config(_) | Payload::RunStart(_) | Payload::Mark(_) => {}
     }
 }
 

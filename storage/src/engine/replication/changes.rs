@@ -193,20 +193,19 @@ impl Chosen<'_> {
     /// Appends the chosen changes of a frame but the first `taken`.
     fn of_frame(&self, frame: &Frame<'_>, payload: &Payload<'_>, taken: u32, changes: &mut Vec<Change>) {
         let lsn = Lsn(frame.header.lsn);
+        let is_flushed = payload.flushes().any(|of| of.is_none_or(|namespace| namespace == self.namespace));
+        let flush = is_flushed.then_some(Some(What::Flush)).into_iter();
         let whats: Vec<Option<What>> = match payload {
             Payload::Op(op) => vec![self.of_op(lsn, op)],
-            Payload::Txn(ops) => ops.iter().map(|op| self.of_op(lsn, &op)).collect(),
+            Payload::Txn(ops) => flush.chain(ops.iter().map(|op| self.of_op(lsn, &op))).collect(),
             Payload::Remove(Reason::Elsewhere, _) => vec![],
             Payload::Remove(reason, removals) => {
                 let removed = |(key, _)| self.takes(key).then(|| What::Remove(key.bytes.to_vec(), *reason));
                 removals.iter().map(removed).collect()
             }
             Payload::EvictBefore(before) if *before > Lsn::ZERO => vec![Some(What::EvictBefore(*before))],
-            Payload::Flush(namespace) if namespace.is_none_or(|namespace| namespace == self.namespace) => {
-                vec![Some(What::Flush)]
-            }
+            Payload::Flush(_) => flush.collect(),
             Payload::EvictBefore(_)
-            | Payload::Flush(_)
             | Payload::Move(_)
             | Payload::RunStart(_)
             | Payload::Config(_)

@@ -170,8 +170,9 @@ impl Core {
 
     /// The changes of the first frames, up to one that changes every stripe: many of those would take much memory.
     fn first_changes(&self, frames: &[(Lsn, Payload<'_>)]) -> Vec<Changes> {
-        let is_small =
-            |payload: &Payload<'_>| !matches!(payload, Payload::Flush(_) | Payload::EvictBefore(_));
+        let is_small = |payload: &Payload<'_>| {
+            payload.flushes().next().is_none() && !matches!(payload, Payload::EvictBefore(_))
+        };
         let first = frames.iter().take_while(|(_, payload)| is_small(payload));
         first.map(|(lsn, payload)| self.changes(*lsn, payload)).collect()
     }

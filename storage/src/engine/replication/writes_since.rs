@@ -40,6 +40,7 @@ impl Engine {
                     | Payload::Config(_)
                     | Payload::Mark(_) => {}
                     Payload::Flush(_) => found = WritesSince::Flushes,
+                    Payload::Txn(ops) if ops.iter().next().is_none() => found = WritesSince::Flushes,
                     Payload::Op(_)
                     | Payload::Txn(_)
                     | Payload::Move(_)

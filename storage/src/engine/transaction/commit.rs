@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use super::{
     Transaction,
+    flush::Logged,
     overlay::{KeyState, Overlay, Written},
     scratch::Scratch,
 };
@@ -28,8 +29,7 @@ use crate::{
         collection::{DataType, Edit, Packed, Step, Tag},
         frame::{self, Kind},
         op::{Key, Put},
-        payload::{Reason, encode_flush},
-        reader::put_varint,
+        payload::{Reason, encode_flush, encode_txn_head},
         stream,
     },
     index::{
@@ -157,6 +157,18 @@ impl Plan {
         self.changes.push((place, change));
     }
 
+    /// The kind of the frame of the ops, if there is one, and its bytes before them.
+    fn frame(&self, logged: Logged, flushes: &[Option<u16>]) -> (Option<Kind>, Vec<u8>) {
+        let mut head = Vec::new();
+        match logged {
+            Logged::Apart if self.ops <= 1 => return (self.kind, head),
+            Logged::Apart => encode_txn_head(&[], self.ops, &mut head),
+            Logged::Named => encode_txn_head(flushes, self.ops, &mut head),
+            Logged::AsDeletes(deletes) => encode_txn_head(&[], self.ops + deletes, &mut head),
+        }
+        (Some(Kind::Txn), head)
+    }
+
     fn edit(&mut self, state: &KeyState, key: Key<'_>, old_key: Option<Key<'_>>, base: u64) -> Change {
         let value = state.value.as_ref().expect("only a value is edited");
         let (data_type, mut len) = (value.data_type(), value.raw_len());
@@ -265,25 +277,30 @@ impl Transaction<'_> {
             self.log_moves_by_rank(&mut plan.payload, plan.changes.iter().map(|(place, _)| *place));
         }
         let urgency = if plan.adds { Urgency::Write } else { Urgency::Delete };
-        let extra = (self.flushes.len() * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
-        let admit = |urgency| core.admit_locked(plan.payload.len(), extra, urgency);
+        let logged = self.log_flushes(&mut plan.payload, plan.changes.iter().map(|(place, _)| *place))?;
+        let (kind, head) = plan.frame(logged, &self.flushes);
+        let frames_before = if logged == Logged::Apart { self.flushes.len() } else { 0 };
+        let extra = (frames_before * frame::disk_len(OP_OVERHEAD_MAX)) as u64;
+        let admit = |urgency| core.admit_locked(head.len() + plan.payload.len(), extra, urgency);
         // Recognising a consumer takes a look at each key, so it is left for a full log.
         let permit = admit(urgency)
             .or_else(|retry| if self.is_consumer(&plan) { admit(Urgency::Delete) } else { Err(retry) });
         let mut permit = permit?.at_level(level);
         let mut lsn = Default::default();
-        for namespace in std::mem::take(&mut self.flushes) {
-            let mut payload = Vec::new();
-            encode_flush(namespace, &mut payload);
-            lsn = core.wal.append(&mut permit, Kind::Flush, Body::copied(&payload), now);
-            flushed.extend(self.locks.all().filter_map(|stripe| core.apply_flush(stripe, namespace, lsn)));
-        }
-        if let Some(kind) = plan.kind {
-            let (mut count, kind) = (Vec::new(), if plan.ops == 1 { kind } else { Kind::Txn });
-            if kind == Kind::Txn {
-                put_varint(&mut count, plan.ops);
+        if logged == Logged::Apart {
+            for namespace in std::mem::take(&mut self.flushes) {
+                let mut payload = Vec::new();
+                encode_flush(namespace, &mut payload);
+                lsn = core.wal.append(&mut permit, Kind::Flush, Body::copied(&payload), now);
+                flushed
+                    .extend(self.locks.all().filter_map(|stripe| core.apply_flush(stripe, namespace, lsn)));
             }
-            lsn = core.wal.append(&mut permit, kind, Body::joined(&count, &plan.payload), now);
+        }
+        if let Some(kind) = kind {
+            lsn = core.wal.append(&mut permit, kind, Body::joined(&head, &plan.payload), now);
+        }
+        for namespace in std::mem::take(&mut self.flushes) {
+            flushed.extend(self.locks.all().filter_map(|stripe| core.apply_flush(stripe, namespace, lsn)));
         }
         for (place, change) in plan.changes {
             let state = &self.overlay.states[place];

@@ -13,6 +13,7 @@
 //! | `editor` | changes of a collection |
 //! | `strings` | reads and changes of parts of a string |
 //! | `rename` | a value under another key |
+//! | `flush` | emptying namespaces |
 //! | `moves` | elements that leave a list for another key |
 //! | `cold` | values that are in the tier |
 //! | `listing` | reads of many keys |
@@ -23,6 +24,7 @@
 mod cold;
 mod commit;
 mod editor;
+mod flush;
 mod listing;
 mod locks;
 mod moves;
@@ -89,6 +91,7 @@ pub struct Transaction<'e> {
     /// What the transaction's reads depend on.
     barrier: AckBarrier,
     is_elsewhere: bool,
+    may_split: bool,
     only_moves: bool,
     consumes: bool,
     imports: bool,
@@ -267,6 +270,7 @@ impl<'e> Transaction<'e> {
             moment: OnceCell::new(),
             barrier: AckBarrier::default(),
             is_elsewhere: false,
+            may_split: false,
             only_moves: false,
             consumes: false,
             imports: false,
@@ -483,21 +487,6 @@ impl<'e> Transaction<'e> {
         self.require_value(place);
         let state = &mut self.overlay.states[place];
         Ok(Editor { core: self.core, key, data_type, state, quota: &mut self.quota, times })
-    }
-
-    /// Empties a namespace, or all of them, including the earlier writes of this transaction. After a crash the flush may be there
-    /// without the later writes.
-    pub fn flush(&mut self, namespace: Option<u16>) {
-        self.locks.take_all();
-        if !self.flushes.contains(&namespace) {
-            self.flushes.push(namespace);
-        }
-        self.overlay.forget(namespace);
-        self.detach_from_flushed();
-    }
-
-    fn is_flushed(&self, namespace: u16) -> bool {
-        self.flushes.iter().any(|of| of.is_none_or(|flushed| flushed == namespace))
     }
 
     /// The index of a key's state. On first use it locks the stripe, and looks the key up.

@@ -31,7 +31,7 @@ impl Transaction<'_> {
         payload: &mut Vec<u8>,
         places: impl Iterator<Item = usize> + Clone,
     ) {
-        // A flush is an earlier frame, so replay would not find the list.
+        // The list may be flushed, and replay would then not find it.
         if self.core.format_version() < FORMAT_VERSION_MOVES || !self.flushes.is_empty() {
             return;
         }

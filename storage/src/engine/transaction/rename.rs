@@ -54,7 +54,7 @@ impl Transaction<'_> {
         true
     }
 
-    /// Logs renamed values whole if their old keys are flushed, because the flush is an earlier frame.
+    /// Logs renamed values whole if their old keys are flushed, because a flush comes before the ops.
     pub(super) fn detach_from_flushed(&mut self) {
         for place in 0..self.overlay.states.len() {
             let states = &mut self.overlay.states;

@@ -198,7 +198,9 @@ impl Outgoing {
             let mut add = |op: Op<'_>| if is_chosen(op.key().bytes) { changes.add(op) } else { Ok(()) };
             match payload {
                 Payload::Op(op) => add(op)?,
-                Payload::Txn(ops) | Payload::Move(ops) => ops.iter().try_for_each(add)?,
+                Payload::Txn(ops) | Payload::Move(ops) if ops.flushes().next().is_none() => {
+                    ops.iter().try_for_each(add)?
+                }
                 Payload::Remove(_, removals) => {
                     removals.iter().try_for_each(|(key, _)| add(Op::Delete(key)))?
                 }
@@ -206,7 +208,7 @@ impl Outgoing {
                 | Payload::RunStart(_)
                 | Payload::Config(_)
                 | Payload::Mark(_) => {}
-                Payload::Flush(_) | Payload::EvictBefore(_) => {
+                Payload::Txn(_) | Payload::Move(_) | Payload::Flush(_) | Payload::EvictBefore(_) => {
                     let what = "many entries were removed at once while they were read: begin again";
                     return Err(Error::new(ErrorKind::Conflict, what));
                 }
