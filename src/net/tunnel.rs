@@ -24,6 +24,11 @@ use tokio_rustls::client::TlsStream;
 use super::stream::Stream;
 
 pub(crate) const PROTOCOL: &str = "emberkeep-tunnel/1";
+/// The last byte of a tunnel whose client has closed. It tells that from the stop or the death of the relaying node, and cannot
+/// complete a request.
+pub(crate) const GOODBYE: u8 = b' ';
+/// The header with which a primary asks for [`GOODBYE`]. Earlier releases would take the byte for a request.
+pub(crate) const GOODBYE_HEADER: &str = "emberkeep-goodbye";
 /// The tunnels that a node opens at a time. Each needs one more connection meanwhile, for the challenge.
 pub(crate) const OPENING_MAX: usize = 32;
 const REFUSAL_LEN_MAX: usize = 4 << 10;
@@ -48,6 +53,7 @@ pub(crate) struct Tunnel {
     pub stream: Box<dyn Duplex>,
     /// Bytes for the client that have arrived together with the upgrade.
     pub received: Bytes,
+    pub wants_goodbye: bool,
 }
 
 /// Why no tunnel was opened.
@@ -81,20 +87,23 @@ impl Tunnel {
             Err(error) if error.is_rejection() => return Err(NotOpened::Refused(error.to_string())),
             Err(error) => return Err(NotOpened::Unavailable(error.to_string())),
         };
-        hyper::upgrade::on(response).await.map(Tunnel::of).map_err(|e| NotOpened::Unavailable(e.to_string()))
+        let wants_goodbye = response.headers().contains_key(GOODBYE_HEADER);
+        let upgraded =
+            hyper::upgrade::on(response).await.map_err(|e| NotOpened::Unavailable(e.to_string()))?;
+        Ok(Tunnel::of(upgraded, wants_goodbye))
     }
 
-    fn of(upgraded: Upgraded) -> Tunnel {
+    fn of(upgraded: Upgraded, wants_goodbye: bool) -> Tunnel {
         match upgraded.downcast::<TokioIo<TcpStream>>() {
             Ok(plain) => {
                 prepare(plain.io.inner());
-                Tunnel { stream: Box::new(plain.io.into_inner()), received: plain.read_buf }
+                Tunnel { stream: Box::new(plain.io.into_inner()), received: plain.read_buf, wants_goodbye }
             }
             Err(other) => {
                 let tls =
                     other.downcast::<TokioIo<TlsStream<TcpStream>>>().expect("a client uses TCP or TLS");
                 prepare(tls.io.inner().get_ref().0);
-                Tunnel { stream: Box::new(tls.io.into_inner()), received: tls.read_buf }
+                Tunnel { stream: Box::new(tls.io.into_inner()), received: tls.read_buf, wants_goodbye }
             }
         }
     }

@@ -29,7 +29,7 @@ use crate::{
     placement::{FIRST, Slots},
 };
 
-/// The namespace of the positions. The one before it has the copies of `--redeliver`.
+/// The namespace of the positions. The one before it has the copies of popped jobs.
 const HIDDEN: u16 = DATABASES + 1;
 /// The prefix that turns the name of a shard into the field with the time of its last batch.
 const STORED_AT: &str = "@";

@@ -1,7 +1,10 @@
-//! `--redeliver`: an element that is popped from a list survives the loss of its reply.
+//! Redelivery: an element that is popped from a list survives the loss of its reply.
+//!
+//! By default this covers blocking pops from job queues, whose libraries repeat jobs anyway. `--redeliver` adds all pops from the
+//! lists that it names, and distrusts a client's close, because a proxy that drops a reply closes in order too.
 //!
 //! The frame of the pop also stores the element in a hash of a hidden namespace, under the same key and so in the same slot. The
-//! connection deletes that copy once the reply is sent. Any copy that no connection of this process owns is a leftover:
+//! connection deletes that copy once the reply has arrived. Any copy that no connection of this process owns is a leftover:
 //! of a closed connection, a crash, an earlier primary or an earlier owner of the slot. It is pushed back to the end that it came from.
 //!
 //! ```text
@@ -16,6 +19,8 @@ use std::{
     time::Duration,
 };
 
+use memchr::memmem;
+
 use super::fail::Fail;
 use crate::{
     node::{
@@ -29,6 +34,12 @@ use crate::{
 
 /// The namespace of the copies.
 const HIDDEN: u16 = DATABASES;
+/// The length of a copy's field.
+const FIELD_LEN: usize = 22;
+/// The queues of Sidekiq and of RQ.
+const QUEUE_PREFIXES: [&[u8]; 2] = [b"queue:", b"rq:queue:"];
+/// Celery's queues have any name, but each of its messages has this property.
+const CELERY_PROPERTY: &[u8] = br#""delivery_tag""#;
 /// The interval between checks for leftovers.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The most elements that one transaction pushes back, and the most keys in one page of a scan.
@@ -40,6 +51,7 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Redelivery {
     prefixes: Vec<Vec<u8>>,
+    holds_jobs: bool,
     process: u64,
     state: Mutex<State>,
 }
@@ -50,6 +62,18 @@ struct State {
     open: HashSet<u64>,
     /// Keys that may have leftovers.
     suspects: HashSet<Vec<u8>>,
+    /// The tickets of delivered replies whose deletes found no room in the log.
+    overdue: Vec<Ticket>,
+}
+
+/// A pop that is about to happen.
+#[derive(Clone, Copy, Debug)]
+pub struct Pop {
+    pub is_left: bool,
+    /// The most elements that it takes.
+    pub count: usize,
+    /// The command would wait for an element, as those of workers do.
+    pub blocks: bool,
 }
 
 /// The copies of one reply. They become leftovers if this is dropped before it is [settled](Redelivery::settle).
@@ -61,9 +85,15 @@ pub struct Ticket {
     /// The common prefix of the copies' fields, and the number of copies.
     prefix: Vec<u8>,
     count: u32,
+    trusts_close: bool,
 }
 
 impl Ticket {
+    /// Whether the client's own close counts as a delivery.
+    pub fn trusts_close(&self) -> bool {
+        self.trusts_close
+    }
+
     fn field(&self, position: u32) -> Vec<u8> {
         [&self.prefix[..], &position.to_be_bytes()].concat()
     }
@@ -83,6 +113,11 @@ fn hidden(bytes: &[u8]) -> Key<'_> {
     Key { namespace: HIDDEN, bytes }
 }
 
+fn is_job(key: &[u8], element: &[u8]) -> bool {
+    QUEUE_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+        || memmem::find(element, CELERY_PROPERTY).is_some()
+}
+
 /// The share of a key's copies that a transaction has pushed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pushed {
@@ -94,32 +129,43 @@ enum Pushed {
 }
 
 impl Redelivery {
-    pub fn new(prefixes: &[String]) -> Redelivery {
+    pub fn new(prefixes: &[String], holds_jobs: bool) -> Redelivery {
         let prefixes = prefixes.iter().map(|prefix| prefix.clone().into_bytes()).collect();
-        Redelivery { prefixes, process: RandomState::new().hash_one(0), state: Mutex::default() }
+        Redelivery { prefixes, holds_jobs, process: RandomState::new().hash_one(0), state: Mutex::default() }
     }
 
-    #[inline]
-    pub fn covers(&self, key: &[u8]) -> bool {
-        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
-    }
-
-    /// Copies up to `count` elements at one end of a list.
+    /// Copies the elements that a pop will take, if they are redelivered.
     pub fn hold(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
         key: Key<'_>,
-        is_left: bool,
-        count: usize,
-    ) -> Result<Ticket, Fail> {
-        tx.only_moves();
-        let mut list = tx.edit(key, DataType::List).map_err(Error::from_engine)?;
-        let (all, owned) = (list.view().iter(), |element: Element<'_>| element.name.to_vec());
-        let elements: Vec<_> = if is_left {
-            all.take(count).map(owned).collect()
-        } else {
-            all.rev().take(count).map(owned).collect()
+        pop: Pop,
+    ) -> Result<Option<Ticket>, Fail> {
+        let Pop { is_left, count, blocks } = pop;
+        let is_named = self.prefixes.iter().any(|prefix| key.bytes.starts_with(prefix));
+        if !(is_named || self.holds_jobs && blocks) {
+            return Ok(None);
+        }
+        // Without the flag, copies that exceed the limit of a transaction must not make their pop fail. The numbers cover the framing.
+        let mut room = tx.room().saturating_sub(2 * key.bytes.len() + 1024);
+        let mut fits = |element: &[u8]| {
+            room = room.saturating_sub(FIELD_LEN + element.len() + 32);
+            room > 0
         };
+        let mut copy = |element: Element<'_>| {
+            (is_named || is_job(key.bytes, element.name) && fits(element.name)).then(|| element.name.to_vec())
+        };
+        let mut list = tx.edit(key, DataType::List).map_err(Error::from_engine)?;
+        let all = list.view().iter();
+        let elements: Vec<_> = if is_left {
+            all.take(count).filter_map(&mut copy).collect()
+        } else {
+            all.rev().take(count).filter_map(&mut copy).collect()
+        };
+        if elements.is_empty() {
+            return Ok(None);
+        }
+        tx.only_moves();
         let number = {
             let state = &mut *self.state.lock();
             state.last_ticket += 1;
@@ -135,19 +181,22 @@ impl Redelivery {
             number,
             prefix,
             count: elements.len() as u32,
+            trusts_close: !is_named,
         };
         let mut copies = tx.edit(hidden(key.bytes), DataType::Hash).map_err(Error::from_engine)?;
         (0..)
             .zip(&elements)
             .for_each(|(position, element)| copies.insert(Element::field(&ticket.field(position), element)));
-        Ok(ticket)
+        Ok(Some(ticket))
     }
 
-    /// Deletes the copies of replies that have left. If that fails, their elements are delivered again.
-    pub fn settle(node: &Node, tickets: &mut Vec<Ticket>) {
+    /// Deletes the copies of replies that have left. If that fails, their elements are delivered again. Returns the barrier of the
+    /// deletes.
+    pub fn settle(node: &Node, tickets: &mut Vec<Ticket>) -> AckBarrier {
+        let mut barrier = AckBarrier::default();
         for mut ticket in tickets.drain(..) {
-            let delete = |is_stopped: bool| {
-                node.transact(&mut AckBarrier::default(), |tx| {
+            let mut delete = |is_stopped: bool| {
+                node.transact(&mut barrier, |tx| {
                     if is_stopped {
                         tx.import();
                     }
@@ -160,19 +209,30 @@ impl Redelivery {
             // A pop from just before a stop of writes is still settled.
             let done = delete(false)
                 .or_else(|e| if node.import_mode().has_stopped_writes() { delete(true) } else { Err(e) });
-            ticket.count = done.map_or(ticket.count, |()| 0);
+            let lacks_room = match done {
+                Ok(()) => {
+                    ticket.count = 0;
+                    false
+                }
+                Err(Aborted::NoRoom(_)) => true,
+                Err(Aborted::Refused(error)) => Error::from_engine(error).code() == Code::StorageFull,
+                Err(Aborted::Work(_)) => false,
+            };
+            if lacks_room {
+                let redelivery = ticket.of.clone();
+                redelivery.state.lock().overdue.push(ticket);
+            }
         }
+        barrier
     }
 
     /// Deletes the copies of a database that is flushed.
-    pub fn flush(&self, tx: &mut Transaction<'_>, database: u16) {
+    pub fn flush(tx: &mut Transaction<'_>, database: u16) {
         let mut keys = Vec::new();
-        if !self.prefixes.is_empty() {
-            tx.visit_keys(HIDDEN, |key| {
-                keys.push(key.to_vec());
-                true
-            });
-        }
+        tx.visit_keys(HIDDEN, |key| {
+            keys.push(key.to_vec());
+            true
+        });
         for key in keys {
             let Ok(mut copies) = tx.edit(hidden(&key), DataType::Hash) else { continue };
             let fields = copies.view().iter().map(|copy| copy.name.to_vec());
@@ -181,10 +241,11 @@ impl Redelivery {
         }
     }
 
-    /// Runs for as long as it is polled. Scans all keys whenever this node may have got the copies of another process.
+    /// Runs for as long as it is polled. Scans all keys whenever this node may have got the copies of another process, which
+    /// may have had other settings.
     pub async fn push_back_leftovers(&self, node: &Arc<Node>) {
         let mut scanned = None;
-        while !self.prefixes.is_empty() {
+        loop {
             let standing = (node.role() == Role::Primary)
                 .then(|| (node.replication().leader_lease().ended(), node.placement_lsn()));
             if standing.is_none() {
@@ -195,6 +256,8 @@ impl Redelivery {
                 self.state.lock().suspects.extend(keys);
                 scanned = standing;
             }
+            let mut overdue = std::mem::take(&mut self.state.lock().overdue);
+            _ = Redelivery::settle(node, &mut overdue);
             let suspects = std::mem::take(&mut self.state.lock().suspects);
             for key in suspects.into_iter().filter(|_| standing.is_some()) {
                 let mut barrier = AckBarrier::default();

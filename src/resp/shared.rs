@@ -105,7 +105,7 @@ impl Shared {
                 Tracking::new(hub.clone()),
             ),
             started_at: (node.now().0 / 1000).saturating_sub(node.uptime().as_secs()),
-            redelivery: Arc::new(Redelivery::new(&config.redeliver)),
+            redelivery: Arc::new(Redelivery::new(&config.redeliver, config.redelivers_jobs)),
             script_millis: AtomicU64::new(config.script_time.as_millis().try_into().unwrap_or(0)),
 
             node,

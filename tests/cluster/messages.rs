@@ -1,7 +1,7 @@
 //! Messages, notifications, invalidations and popped elements in a replica set.
 
 use crate::support::{
-    Cluster,
+    Cluster, Site,
     wait::eventually,
     wire::{Client, ValueExt},
 };
@@ -57,7 +57,7 @@ fn a_subscriber_is_disconnected_when_its_node_is_cut_off() {
 
 #[test]
 fn no_cached_value_and_no_popped_element_is_lost_in_a_failover() {
-    let mut set = Cluster::set(&["--redeliver", "queue:"]);
+    let mut set = Cluster::set(&[]);
     let old = set.primary();
     let mut worker = set[old].connect();
     eventually(|| !worker.say("RPUSH other 1").is_error());
@@ -75,6 +75,27 @@ fn no_cached_value_and_no_popped_element_is_lost_in_a_failover() {
     eventually(|| !set[set.primary()].connect().say("SET k new").is_error());
     readers.iter_mut().for_each(|reader| assert_eq!(reader.next().to_string(), r#">["invalidate", ["k"]]"#));
     eventually(|| !is_held || set[set.primary()].say("LRANGE queue:mail 0 -1") == r#"["a", "b"]"#);
+}
+
+#[test]
+fn a_popped_job_returns_to_its_queue_on_the_new_owner_of_its_slot() {
+    let mut cluster = Cluster::plan(&Site::new(), &[1], &[]);
+    // On this port no time settles a pop.
+    let port = cluster[0].add_primary_port();
+    let mut cluster = cluster.start();
+    let queues = Vec::from_iter((0..8).map(|number| format!("queue:{number}")));
+    let pop = |queue: &String| {
+        let mut worker = port.connect_until(&["RPUSH", queue, "job"]);
+        assert_eq!(worker.run(&["BRPOP", queue, "0"]).items()[1].text(), "job");
+        worker
+    };
+    let _workers = Vec::from_iter(queues.iter().map(pop));
+    cluster.join(1, &[]);
+    cluster.wait_for_slots(&[8192, 8192]);
+    let has_job = |node: usize, queue: &String| cluster[node].say(&format!("LLEN {queue}")) == ":1";
+    eventually(|| queues.iter().any(|queue| has_job(1, queue)));
+    cluster[0].say("CLIENT KILL SKIPME YES");
+    eventually(|| queues.iter().all(|queue| has_job(0, queue) || has_job(1, queue)));
 }
 
 #[test]

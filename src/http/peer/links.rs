@@ -7,7 +7,7 @@ use std::{
 
 use axum::{
     extract::{Request, State},
-    http::Uri,
+    http::{HeaderValue, Uri},
     response::Response,
 };
 use emberkeep_client::Address;
@@ -128,11 +128,13 @@ pub(crate) async fn tunnel(State(app): Shared, mut request: Request) -> Result<R
         );
     }
     upgrade::check(&request, tunnel::PROTOCOL)?;
-    Ok(upgrade::switch(&mut request, tunnel::PROTOCOL, move |io| {
+    let mut response = upgrade::switch(&mut request, tunnel::PROTOCOL, move |io| {
         if let (Ok(stream), Some(accept)) = (into_stream(io), &app.tunnels) {
             accept(stream, origin);
         }
-    }))
+    });
+    response.headers_mut().insert(tunnel::GOODBYE_HEADER, HeaderValue::from_static("1"));
+    Ok(response)
 }
 
 /// The address of a relayed client, as this node would see it. The loopback address of another machine must not count as local.

@@ -6,6 +6,7 @@ use crate::{
     placement::Placement,
     resp::{
         fail::{Done, Fail},
+        redelivery::Redelivery,
         wire::{
             number,
             reply::Reply,
@@ -162,7 +163,11 @@ pub fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -
     check_flush(args)?;
     cancel_moves(keys)?;
     keys.tx.flush(Some(keys.namespace));
-    keys.shared.redelivery.flush(keys.tx, keys.namespace);
+    Redelivery::flush(keys.tx, keys.namespace);
+    if !keys.is_shared() {
+        // At worst, a job that was popped before an unacknowledged flush returns.
+        keys.tx.allow_split();
+    }
     reply.ok();
     Ok(())
 }

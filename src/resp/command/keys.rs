@@ -22,7 +22,7 @@ use crate::{
         events::{notifications::Event, visible::Visible},
         fail::{Block, Done, Fail},
         long_values::DueStrings,
-        redelivery::Ticket,
+        redelivery::{Pop, Ticket},
         session::Session,
         shared::Shared,
         wire::{number, request::Args},
@@ -316,16 +316,13 @@ impl<'a, 'n> Keys<'a, 'n> {
         entry
     }
 
-    /// Keeps a copy of `count` elements that are about to be popped, if their list is redelivered.
-    pub fn hold(&mut self, key: &[u8], is_left: bool, count: usize) -> Done {
+    /// Keeps a copy of the elements that are about to be popped, if they are redelivered.
+    pub fn hold(&mut self, key: &[u8], pop: Pop) -> Done {
+        let key = self.key(key);
         // A script and a transaction can put the element elsewhere themselves.
-        if self.mode != Mode::Multi && self.shared.redelivery.covers(key) {
-            let ticket = self.shared.redelivery.hold(
-                self.tx,
-                Key { namespace: self.namespace, bytes: key },
-                is_left,
-                count,
-            )?;
+        if self.mode != Mode::Multi
+            && let Some(ticket) = self.shared.redelivery.hold(self.tx, key, pop)?
+        {
             self.afterwards.get_or_insert_default().tickets.push(ticket);
         }
         Ok(())

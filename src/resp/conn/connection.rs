@@ -143,7 +143,7 @@ pub async fn run(
     }
     let end = connection.serve().await;
     (connection.blocked, connection.backlog, connection.loaded) = (None, None, None);
-    // A close proves no delivery: a proxy that drops a reply closes in order too.
+    // The elements of the remaining tickets return to their lists.
     connection.session.tickets.clear();
     match end {
         Err(End::StillSending) => {
@@ -178,10 +178,17 @@ impl Connection {
             let event = self.next().await;
             self.session.client.set_idle(false);
             match event {
-                Event::Read(Ok(0)) => return Ok(()),
+                Event::Read(end @ (Ok(0) | Err(_))) => {
+                    if self.is_closed_by_client(&end) {
+                        self.settle_at_close();
+                    }
+                    return end.map(drop).map_err(End::Io);
+                }
                 Event::Stop => return self.send(Until::Sent).await,
-                Event::Read(len) => {
-                    self.shared.counters.read_bytes.fetch_add(len? as u64, Ordering::Relaxed);
+                // A goodbye confirms nothing, and a blocked request must not run for a client that has left.
+                Event::Read(Ok(1)) if self.has_goodbye() => {}
+                Event::Read(Ok(len)) => {
+                    self.shared.counters.read_bytes.fetch_add(len as u64, Ordering::Relaxed);
                     if !self.session.tickets.is_empty() {
                         self.settle();
                     }
@@ -294,6 +301,7 @@ impl Connection {
                 }
                 Pause::Close => {
                     self.flush(Until::Sent).await?;
+                    self.settle_at_close();
                     if self.session.dump.is_due {
                         Box::pin(self.send_dump()).await?;
                     }

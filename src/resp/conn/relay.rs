@@ -19,7 +19,10 @@ use tokio::{
 };
 
 use crate::{
-    net::{stream::Stream, tunnel::Tunnel},
+    net::{
+        stream::Stream,
+        tunnel::{GOODBYE, Tunnel},
+    },
     resp::client::Client,
 };
 
@@ -42,14 +45,18 @@ pub(super) async fn run(
     client: &Client,
     stall_deadline: Duration,
 ) -> io::Result<()> {
-    let Tunnel { stream: mut primary, received } = tunnel;
+    let Tunnel { stream: mut primary, received, wants_goodbye } = tunnel;
     let (mut requests, mut replies) = (Pipe::default(), Pipe { unsent: received, ..Pipe::default() });
     let (mut have_requests_ended, mut is_shut_down, mut stall) = (false, false, None);
+    let mut is_goodbye_due = false;
     poll_fn(|cx| {
         let sent_before = requests.sent + replies.sent;
-        have_requests_ended =
-            have_requests_ended || client.is_stopping() || requests.poll(cx, stream, &mut primary).is_ready();
-        if have_requests_ended && !is_shut_down {
+        have_requests_ended |= client.is_stopping();
+        if !have_requests_ended && requests.poll(cx, stream, &mut primary).is_ready() {
+            (have_requests_ended, is_goodbye_due) = (true, wants_goodbye);
+        }
+        is_goodbye_due = is_goodbye_due && Pin::new(&mut primary).poll_write(cx, &[GOODBYE]).is_pending();
+        if have_requests_ended && !is_goodbye_due && !is_shut_down {
             is_shut_down = Pin::new(&mut primary).poll_shutdown(cx).is_ready();
         }
         if let Poll::Ready(end) = replies.poll(cx, &mut primary, stream) {
@@ -146,7 +153,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _reads_nothing = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, peer) = listener.accept().await.unwrap();
-        let endless = Tunnel { stream: Box::new(join(repeat(0), sink())), received: Bytes::new() };
+        let endless =
+            Tunnel { stream: Box::new(join(repeat(0), sink())), received: Bytes::new(), wants_goodbye: true };
         let client = Client::new(1, peer, peer, Duration::ZERO);
         let end = run(&mut Stream::Plain(socket), endless, &client, Duration::from_millis(50)).await;
         assert_eq!(end.unwrap_err().kind(), io::ErrorKind::TimedOut);

@@ -139,6 +139,35 @@ fn a_job_that_was_popped_into_a_frozen_plain_replica_comes_back_when_that_dies()
 }
 
 #[test]
+fn without_flags_the_end_of_a_relay_returns_a_job_and_the_close_of_its_client_does_not() {
+    let ends: [fn(&mut Node); 2] = [Node::kill, Node::stop];
+    for (security, end) in
+        [Security::Plain, Security::MutualTls].into_iter().flat_map(|s| ends.map(|end| (s, end)))
+    {
+        let mut primary = Site::with(security).node("primary", &[]);
+        primary.serve();
+        let (mut replica, port) = replica_of(&primary, &primary.site);
+        let mut direct = primary.connect();
+        let mut workers = Vec::from_iter((0..2).map(|_| port.connect_until(&["PING"])));
+        check(&mut direct, &[("RPUSH queue:q returned kept", ":2")]);
+        workers.iter_mut().for_each(|worker| check(worker, &[("BLPOP queue:q 0", "[")]));
+        workers.pop();
+        eventually(|| direct.info("connected_clients") == "2");
+        end(&mut replica);
+        eventually(|| direct.say("LPOS queue:q returned").to_string().starts_with(':'));
+        check(&mut direct, &[("LLEN queue:q", ":1")]);
+    }
+}
+
+#[test]
+fn with_redeliver_the_close_of_a_relayed_client_returns_its_element() {
+    let primary = Node::start(&["--redeliver=q"]);
+    let (_replica, port) = replica_of(&primary, &primary.site);
+    check(&mut port.connect_until(&["RPUSH", "q", "a"]), &[("BLPOP q 0", "[")]);
+    eventually(|| primary.say("LLEN q") == ":1");
+}
+
+#[test]
 fn a_promotion_closes_the_connections_of_both_nodes_and_reverses_the_tunnels() {
     let mut old = Node::new(&[]);
     let port_of_old = old.add_primary_port();

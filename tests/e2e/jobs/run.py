@@ -1,7 +1,7 @@
 """Runs job queues on a replica set whose primary is killed repeatedly. Fails if Emberkeep misses an acknowledged job.
 
 Each library has a producer and a worker, which write the numbers of their jobs to files. The same test runs concurrently against
-Valkey with three Sentinels, whose result is only printed. With `--one-address`, the set is that of `OneAddress`.
+Valkey with three Sentinels, whose result is only printed. The nodes get only their addresses. With `--one-address`, the set is that of `OneAddress`.
 """
 
 import argparse
@@ -23,8 +23,6 @@ HERE = Path(__file__).resolve().parent
 NODES = range(3)
 # A library's database is its position here.
 LIBRARIES = "bullmq", "celery", "rq", "sidekiq"
-# Celery and Sidekiq pop from the lists with these prefixes. The other libraries move a job to another key.
-POPPED = "celery", "queue:"
 # This is longer than any library needs to recover a job: RQ takes over a minute.
 DRAIN_SECONDS = 120
 # This is long enough for an election.
@@ -96,7 +94,7 @@ class Emberkeep(Servers):
             ], name=f"node{node}"))
 
     def flags(self, node: int, args: argparse.Namespace) -> list[str]:
-        return [] if args.no_redeliver else [f"--redeliver={prefix}" for prefix in POPPED]
+        return ["--redeliver-jobs=off"] if args.no_redeliver else []
 
 
 class OneAddress(Emberkeep):
@@ -120,7 +118,9 @@ class OneAddress(Emberkeep):
     def flags(self, node: int, args: argparse.Namespace) -> list[str]:
         # Other policies would spare the busy keys of a queue even without the protection.
         cache = [f"--primary-port={self.primary_ports[node]}", "--max-memory=8MiB", "--eviction=allkeys-random", "--compress=none"]
-        return super().flags(node, args) + cache + ([] if args.no_protection else ["--never-evict=bull:,celery,unacked,_kombu"])
+        # A proxy that drops a reply looks like a client that closes, which only `--redeliver` distrusts.
+        redeliver = [] if args.no_redeliver else ["--redeliver=celery"]
+        return super().flags(node, args) + redeliver + cache + ([] if args.no_protection else ["--never-evict=bull:,celery,unacked,_kombu"])
 
     def address(self, database: int) -> dict[str, str]:
         return {"URL": f"redis://127.0.0.1:{self.proxy}/{database}"}
@@ -292,7 +292,7 @@ def main() -> None:
     parse.add_argument("--valkey", type=Path)
     parse.add_argument("--kills", type=int, default=100)
     parse.add_argument("--patience", type=float, default=10, help="seconds that the next kill waits for the libraries")
-    parse.add_argument("--no-redeliver", action="store_true", help="shows what that flag of Emberkeep saves")
+    parse.add_argument("--no-redeliver", action="store_true", help="shows what redelivery saves")
     parse.add_argument("--one-address", action="store_true", help="uses HAProxy instead of Sentinel; every second fault is a freeze")
     parse.add_argument("--no-protection", action="store_true", help="with --one-address, shows what --never-evict saves")
     parse.add_argument("--keep", action="store_true", help="keeps the logs of a good run too")

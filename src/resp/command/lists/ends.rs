@@ -10,6 +10,7 @@ use crate::{
             options::{self, at_least, timeout},
         },
         fail::{Done, Fail},
+        redelivery::Pop,
         wire::{
             reply::Reply,
             request::{Args, is},
@@ -62,8 +63,15 @@ pub fn push(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end:
 }
 
 /// Replies with one element, or with an array of up to `count`, and removes them. The list must exist.
-fn take(keys: &mut Keys<'_, '_>, key: &[u8], end: End, count: Option<usize>, reply: &mut Reply<'_>) -> Done {
-    keys.hold(key, end == End::Left, count.unwrap_or(1))?;
+fn take(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    end: End,
+    count: Option<usize>,
+    blocks: bool,
+    reply: &mut Reply<'_>,
+) -> Done {
+    keys.hold(key, Pop { is_left: end == End::Left, count: count.unwrap_or(1), blocks })?;
     let mut list = keys.edit(key, List)?;
     let view = list.view();
     let ranks = end.ranks(view.len(), count.unwrap_or(1).min(view.len()));
@@ -88,7 +96,7 @@ pub fn pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: 
         (false, None) => reply.nil(),
         (false, Some(_)) => reply.nil_array(),
         (true, Some(0)) => reply.array(0),
-        (true, count) => take(keys, &args[1], end, count, reply)?,
+        (true, count) => take(keys, &args[1], end, count, false, reply)?,
     }
     Ok(())
 }
@@ -99,13 +107,14 @@ fn pop_first(
     names: Args<'_>,
     end: End,
     count: Option<usize>,
+    blocks: bool,
     reply: &mut Reply<'_>,
 ) -> Result<bool, Fail> {
     for name in names.iter() {
         if keys.edit(name, List)?.exists() {
             reply.array(2);
             reply.bulk(name);
-            take(keys, name, end, count, reply)?;
+            take(keys, name, end, count, blocks, reply)?;
             return Ok(true);
         }
     }
@@ -115,7 +124,7 @@ fn pop_first(
 pub fn blocking_pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Done {
     let last = args.len() - 1;
     let timeout = timeout(&args[last])?;
-    if !pop_first(keys, args.range(1, last), end, None, reply)? {
+    if !pop_first(keys, args.range(1, last), end, None, true, reply)? {
         keys.block(1..last, List, timeout)?;
         reply.nil_array();
     }
@@ -127,7 +136,7 @@ pub fn mpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, bloc
     let (names, is_right, count) = options::mpop(args, 1 + usize::from(blocks), ["LEFT", "RIGHT"])?;
     let timeout = blocks.then(|| timeout(&args[1])).transpose()?;
     let end = if is_right { End::Right } else { End::Left };
-    if !pop_first(keys, args.range(names.start, names.end), end, Some(count), reply)? {
+    if !pop_first(keys, args.range(names.start, names.end), end, Some(count), blocks, reply)? {
         timeout.map_or(Ok(()), |timeout| keys.block(names, List, timeout))?;
         reply.nil_array();
     }

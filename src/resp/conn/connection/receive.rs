@@ -6,7 +6,10 @@ use tokio::time::{Instant, timeout};
 
 use super::{Connection, Via};
 use crate::{
-    net::budget::{Budget, Share},
+    net::{
+        budget::{Budget, Share},
+        tunnel::GOODBYE,
+    },
     node::READY_WAIT,
     resp::{client::Blocking, conn::buffers, events::hub::Push},
 };
@@ -125,6 +128,22 @@ impl Connection {
             push = push => Event::Push(push),
             event = too_late => event,
         }
+    }
+
+    /// Whether this last read means that the client itself has closed the connection. Some do that with a reset, or without ending TLS.
+    pub(super) fn is_closed_by_client(&self, end: &io::Result<usize>) -> bool {
+        let is_close = |kind| matches!(kind, io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof);
+        match self.via {
+            Via::RedisPort | Via::PrimaryPort => {
+                end.as_ref().err().is_none_or(|error| is_close(error.kind()))
+            }
+            Via::Member(_) | Via::Replica => self.has_goodbye(),
+        }
+    }
+
+    /// Whether the last byte is the one by which a relaying node reports that its client has closed. More bytes would disprove that.
+    pub(super) fn has_goodbye(&self) -> bool {
+        matches!(self.via, Via::Member(_) | Via::Replica) && self.pending.last() == Some(&GOODBYE)
     }
 }
 

@@ -21,7 +21,8 @@ use crate::{
             outbox::Outbox,
         },
         events::hub::Push,
-        redelivery::Redelivery,
+        redelivery::{Redelivery, Ticket},
+        session::Session,
         wire::reply::Reply,
     },
 };
@@ -42,7 +43,7 @@ impl Connection {
     /// A client of the primary port gets no reply from a former primary. Clients reconnect after a close, but many give up at
     /// `READONLY`.
     async fn release(&mut self) -> bool {
-        let Connection { outbox, shared, group_commit, session, via, .. } = self;
+        let Connection { outbox, shared, group_commit, session, via, stream, .. } = self;
         let is_deposed = || *via != Via::RedisPort && shared.node.role() != Role::Primary;
         let may_go_on = !is_deposed() && outbox.release(shared, group_commit, session.proto).await;
         if !may_go_on {
@@ -51,6 +52,9 @@ impl Connection {
             }
             // The tickets belong to the replaced replies.
             session.tickets.clear();
+        } else if !session.tickets.is_empty() && !outbox.replies.is_empty() && stream.is_read_closed() {
+            // The client has given up before its reply, so its close is no delivery.
+            session.tickets.retain(|ticket| !ticket.trusts_close());
         }
         may_go_on
     }
@@ -110,7 +114,18 @@ impl Connection {
     pub(super) fn settle(&mut self) {
         self.popped_at = None;
         if self.backlog.is_none() {
-            Redelivery::settle(&self.shared.node, &mut self.session.tickets);
+            // The next write commits the deletes.
+            _ = Redelivery::settle(&self.shared.node, &mut self.session.tickets);
+        }
+    }
+
+    /// Notes that the client itself has ended the connection. It keeps the jobs whose replies have left.
+    pub(super) fn settle_at_close(&mut self) {
+        let Connection { shared, session: Session { tickets, .. }, backlog, .. } = self;
+        tickets.retain(Ticket::trusts_close);
+        if backlog.is_none() && !tickets.is_empty() {
+            // No later request of this client would commit the deletes.
+            shared.node.request(Redelivery::settle(&shared.node, tickets));
         }
     }
 
