@@ -9,8 +9,8 @@ use axum::{
     Router,
     extract::Request,
     handler::Handler as _,
-    http::Method,
-    response::Response,
+    http::{Method, header},
+    response::{IntoResponse, Response},
     routing::{MethodFilter, MethodRouter},
 };
 use tower::util::BoxService;
@@ -27,10 +27,14 @@ use crate::{node::access::Right, service::call::Kind};
 pub(super) fn of<S: Next>(stack: impl Fn(Endpoint, Handler) -> S) -> Router {
     let mut paths = BTreeMap::<_, MethodRouter>::new();
     for (row, route) in ROUTES.iter().enumerate() {
-        let methods = paths.remove(route.path).unwrap_or_else(|| {
-            let refuse: Handler = |request, app| no_method.call(request, app);
-            MethodRouter::new().fallback_service(stack(unmatched(route.path, route.policy.errors), refuse))
-        });
+        let refuse: Handler = |request, app| no_method.call(request, app);
+        let refusal = || stack(unmatched(route.path, route.policy.errors), refuse);
+        let mut methods =
+            paths.remove(route.path).unwrap_or_else(|| MethodRouter::new().fallback_service(refusal()));
+        if writes_by_get(route) {
+            // Otherwise axum runs the handler of `GET` for `HEAD`, which must change nothing (RFC 9110, section 9.2.1).
+            methods = methods.on_service(MethodFilter::HEAD, refusal());
+        }
         let method = MethodFilter::try_from(route.method.clone()).expect("a standard method");
         let endpoint = Endpoint { row, path: route.path, policy: route.policy };
         paths.insert(route.path, methods.on_service(method, stack(endpoint, route.handler)));
@@ -89,8 +93,18 @@ async fn no_route(request: Request) -> Failure {
     error::no_route(request.uri())
 }
 
-async fn no_method(request: Request) -> Failure {
-    error::no_method(request.method())
+fn writes_by_get(route: &Route) -> bool {
+    route.method == Method::GET && route.policy.kind.changes_state()
+}
+
+async fn no_method(request: Request) -> Response {
+    let routes = ROUTES.iter().filter(|route| route.path == request.uri().path());
+    // axum fills in `Allow` if it is absent, and lists `HEAD` with every `GET`.
+    let allowed = routes
+        .clone()
+        .any(writes_by_get)
+        .then(|| [(header::ALLOW, Vec::from_iter(routes.map(|route| route.method.as_str())).join(","))]);
+    (allowed, error::no_method(request.method())).into_response()
 }
 
 #[cfg(test)]
@@ -116,7 +130,8 @@ mod tests {
             ("HEAD /v1/keys/a", "HEAD /v1/keys/{*key}", Dialect::Problem),
             ("GET /v1/keys", "GET /v1/keys", Dialect::Problem),
             ("GET /v1/keys64/YQ", "GET /v1/keys64/{*key}", Dialect::Problem),
-            ("HEAD /set", "GET /set", Dialect::Compat),
+            ("HEAD /get", "GET /get", Dialect::Compat),
+            ("HEAD /set", "- /set", Dialect::Compat),
             ("GET /v1/log/snapshot/7/0", "GET /v1/log/snapshot/{begin}/{file}", Dialect::Problem),
             ("PUT /stats", "- /stats", Dialect::Compat),
             ("POST /nonsense", "- none", Dialect::Problem),

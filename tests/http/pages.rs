@@ -80,3 +80,31 @@ fn programs_typed_addresses_and_own_pages_can_write() {
         server.request("GET", "/set?key=k&value=v", sender, b"").is(200);
     }
 }
+
+/// Regression: a link checker or a browser's address bar could replace all values with those of an old file.
+#[test]
+fn neither_head_nor_a_prefetch_writes() {
+    let server = Server::start();
+    server.put("/v1/keys/k", b"saved").is(201);
+    server.get("/save").is(200);
+    server.put("/v1/keys/k", b"current").is(204);
+    let purposes = [
+        ("Sec-Purpose", "prefetch"),
+        ("Sec-Purpose", "prefetch;prerender"),
+        ("Purpose", "prefetch"),
+        ("X-Moz", "prefetch"),
+        ("X-Purpose", "preview"),
+    ];
+    let prefetch = |target, purpose| {
+        server.request("GET", target, &[BROWSER[0], BROWSER[1], ("Sec-Fetch-Site", "none"), purpose], b"")
+    };
+    for target in ["/set?key=k&value=v", "/save?file=new.json", "/load"] {
+        assert_eq!(server.request("HEAD", target, &[], b"").is(405).header("allow"), Some("GET,POST"));
+        for purpose in purposes {
+            prefetch(target, purpose).is_error(403, "permission-denied");
+        }
+    }
+    server.get("/load?file=new.json").is_error(404, "export-not-found");
+    server.request("HEAD", "/get?key=k", &[], b"").is(200);
+    assert_eq!(prefetch("/get?key=k", purposes[0]).is(200).text(), "current");
+}

@@ -112,5 +112,9 @@ fn check(
     if changes_state && !is_allowed_page {
         origin::refuse_foreign_write(map)?;
     }
+    // Browsers prefetch only with `GET`.
+    if changes_state && request.method().is_safe() {
+        origin::refuse_prefetch(map)?;
+    }
     Ok(admission)
 }

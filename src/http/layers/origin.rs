@@ -8,16 +8,21 @@
 //! * **A request that changes data must not come from a page of another origin.** A page needs no
 //!   permission to send one, for example with `<img src="http://localhost:8080/set?key=k&value=v">`.
 //!
+//! A browser also sends requests that its user has not asked for, to prefetch a link or an address that is being typed. They change nothing.
+//!
 //! Not here: reads by pages of other origins. Browsers withhold the reply, because it lacks the headers that
 //! would permit them to read it.
 
 use std::net::IpAddr;
 
-use axum::http::{HeaderMap, HeaderName, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 
 use crate::node::error::{Code, Error, Result};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// The standard header of a prefetch, and those of older browsers.
+const PURPOSES: [&str; 4] = ["sec-purpose", "purpose", "x-purpose", "x-moz"];
 
 /// Endings of names that only private networks resolve, so no stranger can own such a name.
 const PRIVATE_DOMAINS: [&str; 4] = [".local", ".internal", ".home.arpa", ".svc"];
@@ -114,6 +119,21 @@ pub(crate) fn refuse_foreign_write(request: &HeaderMap) -> Result<()> {
             Code::CrossSiteWrite,
             "a web browser may not change data for a page of another site; use a program such as curl",
         ));
+    }
+    Ok(())
+}
+
+/// Refuses a request that changes data if a browser sends it ahead of its user.
+///
+/// # Errors
+/// `PermissionDenied`.
+pub(crate) fn refuse_prefetch(request: &HeaderMap) -> Result<()> {
+    let is_prefetch = |(name, purpose): (&HeaderName, &HeaderValue)| {
+        PURPOSES.contains(&name.as_str())
+            && [b"prefetch".as_slice(), b"preview"].iter().any(|word| purpose.as_bytes().starts_with(word))
+    };
+    if request.iter().any(is_prefetch) {
+        return Err(Error::new(Code::PermissionDenied, "a prefetch by a web browser may not change data"));
     }
     Ok(())
 }
