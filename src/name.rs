@@ -53,6 +53,10 @@ pub mod header {
     pub const STALENESS_MS: &str = "emberkeep-staleness-ms";
     /// `1`: the reply to a read may lack an acknowledged write.
     pub(crate) const POSSIBLY_STALE: &str = "emberkeep-possibly-stale";
+    /// `1`: the client of a forwarded read prefers an old value to an error.
+    pub(crate) const ACCEPTS_STALE: &str = "emberkeep-accepts-stale";
+    /// `1`: the client of a forwarded change stream is no admin, so it gets no value of the past.
+    pub(crate) const NO_PAST_VALUES: &str = "emberkeep-no-past-values";
     /// The LSN of a write that the reply must reflect.
     pub const MIN_SEQ: &str = "emberkeep-min-seq";
     /// `1`: the request is for this node only.

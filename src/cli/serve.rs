@@ -217,9 +217,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             .and_then(|listener| listener.local_addr().ok())
             .map(|at| at.port()),
     };
-    if config.reads_locally {
-        node.replication().read_index.switch_off();
-    }
+    node.replication().read_index.set_level(config.read_level);
     if config.allows_one && seat.is_some() {
         node.replication().leader_lease().allow_one();
     }

@@ -73,8 +73,8 @@ routes! {
     GET "/get", Read Field Reader Compat Request compat::get, [key key64 cursor page_limit] [] [200 Value 304 Empty], get_by_query "Returns a value, with its version and TTL if the client accepts JSON." "curl localhost:8080/get?key=user:123";
     POST "/delete", Write Field Writer Compat Request compat::delete, [key key64] [Key] [200 Deleted], delete_by_post "Deletes a key." "curl -X POST localhost:8080/delete?key=user:123";
     DELETE "/delete", Write Field Writer Compat Request compat::delete, [key key64] [Key] [200 Deleted], delete_by_query "Deletes a key." "";
-    GET "/save", Operate Here Admin Compat Export exports::save, [file] [] [200 Saved], save_by_get "Exports all databases into a file in the data directory, which `file` can name." "curl localhost:8080/save";
-    POST "/save", Operate Here Admin Compat Export exports::save, [file] [File] [200 Saved], save "Exports all databases into a file in the data directory, which `file` can name." "curl -X POST localhost:8080/save";
+    GET "/save", Save Here Admin Compat Export exports::save, [file] [] [200 Saved], save_by_get "Exports all databases into a file in the data directory of the primary, which `file` can name." "curl localhost:8080/save";
+    POST "/save", Save Here Admin Compat Export exports::save, [file] [File] [200 Saved], save "Exports all databases into a file in the data directory of the primary, which `file` can name." "curl -X POST localhost:8080/save";
     GET "/load", Write File Admin Compat Export exports::load, [file] [] [200 Loaded], load_by_get "Loads an exported `file`, and replaces the values that were written since." "curl localhost:8080/load";
     POST "/load", Write File Admin Compat Export exports::load, [file] [File] [200 Loaded], load "Loads an exported `file`, and replaces the values that were written since." "curl -X POST localhost:8080/load";
 
@@ -97,7 +97,7 @@ routes! {
 
     [Administration]
     GET "/v1/config", Report Here Reader Problem Request config::get, [] [] [200 Config], get_config "Returns the settings." "curl localhost:8080/v1/config";
-    PATCH "/v1/config", Operate Here Admin Problem Request config::patch, [] [Config] [200 Config], change_config "Changes settings until the next restart, all or none: `eviction`, `max_memory`, `fsync_interval`, `rate_limit`, `log_level`. A replica set keeps the first two for all its nodes. `never_evict` replaces the protected prefixes of the cluster permanently, and `max_key_size` and `max_value_size` raise its limits. These three need a request of their own." "curl -X PATCH -d '{\"eviction\":\"lru\"}' localhost:8080/v1/config";
+    PATCH "/v1/config", Operate Here Admin Problem Request config::patch, [] [Config] [200 Config], change_config "Changes settings, all or none. `eviction` and `max_memory` are stored with the data, for all nodes that have it. `fsync_interval`, `rate_limit` and `log_level` hold until the next restart. `never_evict` replaces the protected prefixes of the cluster permanently, and `max_key_size` and `max_value_size` raise its limits. These three need a request of their own." "curl -X PATCH -d '{\"eviction\":\"lru\"}' localhost:8080/v1/config";
     POST "/v1/snapshots", Operate Here Admin Problem Export snapshots::create, [wait] [] [201 Snapshot], take_snapshot "Takes a snapshot, and replies when it is verified." "curl -X POST localhost:8080/v1/snapshots";
     GET "/v1/api-keys", Report Here Admin Problem Request api_keys::list, [] [] [200 ApiKeys], list_api_keys "Lists the API keys, without their secrets." "curl localhost:8080/v1/api-keys";
     POST "/v1/api-keys", Write Cluster Admin Problem Request api_keys::add, [] [ApiKey] [201 NewApiKey], create_api_key "Creates an API key from JSON with `name`, `role`, and optionally `prefix` and `databases`. Only this reply contains the secret." "";

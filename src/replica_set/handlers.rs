@@ -18,8 +18,8 @@ use super::{
     timing::{LEVEL_ALL_MAX, LEVEL_ALL_WITH_PROGRESS_MAX},
     transport::{
         kinds::{
-            ACCESS_STATE, CAN_UPGRADE, CAN_UPGRADE_TO, CHANGE, HITS, MESSAGE, MESSAGE_WITH_TIME, READ_INDEX,
-            REPORT, RETIRE, STATUS, SYNC, UPGRADE, UPGRADE_TO, WAIT,
+            ACCESS_STATE, CAN_UPGRADE, CAN_UPGRADE_TO, CHANGE, EXPORT_AGE, HITS, MESSAGE, MESSAGE_WITH_TIME,
+            READ_INDEX, REPORT, RETIRE, STATUS, SYNC, UPGRADE, UPGRADE_TO, WAIT,
         },
         links::{Lane, Links},
         peer_server::{Answer, Answering, Changing, Reporting, Respond},
@@ -30,6 +30,7 @@ use crate::{
     node::{
         Node,
         error::{Code, Error, Result},
+        export::ExportName,
         role::Member,
         run_blocking,
     },
@@ -261,6 +262,10 @@ impl Answer for PeerHandlers {
         })
     }
 
+    fn check_export(&self, name: ExportName, needs_all: bool) -> Changing<'_> {
+        Box::pin(self.compare_exports(name, needs_all))
+    }
+
     fn number_above(&self, lsn: Lsn) -> Changing<'_> {
         Box::pin(async move {
             let term = self.data.leads().ok_or_else(|| Error::invalid("this member does not lead"))?;
@@ -300,6 +305,9 @@ impl Respond for PeerHandlers {
                     return self.answer_upgrade(kind, &request).await;
                 }
                 READ_INDEX => return self.read_index(Lsn(request.try_get_u64_le().map_err(cut)?)).await,
+                EXPORT_AGE => {
+                    return self.answer_export_age(&request).await.map_err(|error| error.detail().to_owned());
+                }
                 RETIRE => {
                     let retired = self.retire(request.try_get_u64_le().map_err(cut)?).await;
                     return retired.map(|()| vec![]).map_err(|error| error.detail().to_owned());

@@ -15,6 +15,7 @@
 //! | `elections` | applies elections to the engine: it leads, follows, or gives way |
 //! | `transport`, `handlers` | the connections between members, and the answers to their requests |
 //! | `read_index` | fetches the commit position for the reads of a follower |
+//! | `exports` | finds the member with the newest file of `/save` |
 //! | `membership` | forms the set, and adds, moves and removes members |
 //! | `health` | how each member is doing, and what follows for the set |
 //! | `settings`, `upgrade` | keep the settings and the format version the same on all members |
@@ -25,6 +26,7 @@
 mod apply_lag;
 pub mod driver;
 mod elections;
+mod exports;
 mod handlers;
 mod health;
 mod membership;

@@ -31,6 +31,8 @@ pub(crate) enum Kind {
     Write,
     /// Changes the members of the replica set, its primary, or the sets of the cluster. Only the primary answers.
     Arrange,
+    /// Copies the entries into a file. The primary answers, because it is the node that loads the file.
+    Save,
     /// Reports on this node.
     Report,
     /// Changes this node, or writes to its disk.
@@ -41,7 +43,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub(crate) fn changes_state(self) -> bool {
-        matches!(self, Kind::Write | Kind::Arrange | Kind::Operate)
+        matches!(self, Kind::Write | Kind::Arrange | Kind::Save | Kind::Operate)
     }
 
     /// The error for a request that has not ended in time.
@@ -164,6 +166,10 @@ impl Call {
         let Some(grant) = self.pass.as_ref().map(Pass::grant) else { return Ok(()) };
         grant.check(right)?;
         grant.check_key(self.key(key))
+    }
+
+    pub(super) fn is_admin(&self) -> bool {
+        self.pass.as_ref().is_none_or(|pass| pass.grant().right >= Right::Admin)
     }
 
     pub(super) fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {

@@ -28,7 +28,7 @@ use super::{
     reply::{field, read},
 };
 use crate::{
-    name::header::{CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},
+    name::header::{ACCEPTS_STALE, CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},
     net::budget::Share,
     node::error::Result,
     sync::Mutex,
@@ -133,6 +133,8 @@ impl HotCopies {
         forward: impl Fn(Request<Body>) -> F,
     ) -> Result<Response<Body>> {
         request.headers_mut().remove(CONSISTENCY);
+        // The level `ONE` needs no primary.
+        request.headers_mut().insert(ACCEPTS_STALE, HeaderValue::from_static("1"));
         // The key may have moved to that set.
         if cx.min_seq.and_then(|seq| seq.set).is_some_and(|set| set != source.set) {
             return forward(request).await;

@@ -18,9 +18,11 @@ use super::{
     local::Pending,
 };
 use crate::{
+    name::header::ACCEPTS_STALE,
     node::{
         Role,
         error::{Code, Error, Result},
+        replication::read_index::ReadLevel,
     },
     placement::{Advertised, FIRST, Owner},
 };
@@ -65,6 +67,8 @@ impl Service {
         let is_for_primary = match cx.kind {
             Kind::Write | Kind::Arrange => true,
             Kind::Read => !cx.allows_stale() || self.node.is_incomplete(),
+            // A detached copy has no primary, and loads no file.
+            Kind::Save => !self.node.topology().is_detached(),
             Kind::Report | Kind::Operate | Kind::Peer => false,
         };
         is_for_primary && self.node.role() == Role::Replica
@@ -103,25 +107,54 @@ impl Service {
         cx.kind == Kind::Read && cx.allows_stale() && self.node.log().may_be_stale()
     }
 
-    /// As [`route`](Self::route), but a read without a level that stays here first catches up with the primary.
+    /// As [`route`](Self::route), but a read without a level that stays here first catches up with the primary. If it cannot,
+    /// its [`ReadLevel`] decides whether it goes to the primary or reads an old value.
     pub(crate) async fn route_current(
         &self,
         cx: Context,
         target: &Target,
         headers: &HeaderMap,
     ) -> Result<Route> {
-        let mut is_current: Option<bool> = None;
+        let (log, mut is_current) = (self.node.log(), None::<bool>);
         // Such a read is routed twice, because its key may move to another set while it waits.
         loop {
-            match (self.route(cx, target, headers).await?, is_current) {
-                (Some(hop), _) => return Ok(Route::Forward(hop)),
-                (None, Some(is_current)) => return Ok(Route::Here { is_stale: !is_current }),
-                (None, None) if self.must_catch_up(cx) => {
-                    is_current = Some(Box::pin(self.node.log().catch_up()).await)
-                }
-                (None, None) => return Ok(Route::Here { is_stale: self.may_be_stale(cx) }),
+            if let Some(hop) = self.route(cx, target, headers).await? {
+                return Ok(Route::Forward(hop));
             }
+            if is_current == Some(true) {
+                return Ok(Route::Here { is_stale: false });
+            }
+            if is_current.is_none() && !self.must_catch_up(cx) {
+                return Ok(Route::Here { is_stale: self.may_be_stale(cx) });
+            }
+            let level = self.node.replication().read_index.level(headers.contains_key(ACCEPTS_STALE));
+            is_current = match (level, is_current) {
+                (ReadLevel::Latest, None) => Some(Box::pin(log.catch_up()).await),
+                (ReadLevel::Latest, Some(_)) => match Box::pin(self.hop_if_behind(cx, headers)).await? {
+                    Some(hop) => return Ok(Route::Forward(hop)),
+                    None => None,
+                },
+                (ReadLevel::PreferLatest, None) => Some(Box::pin(log.try_catch_up()).await),
+                (ReadLevel::PreferLatest | ReadLevel::One, _) => return Ok(Route::Here { is_stale: true }),
+            };
         }
+    }
+
+    /// The hop for a read on a member that could not catch up; `None` if it has become the primary since.
+    ///
+    /// # Errors
+    /// `Behind` if there is no primary.
+    async fn hop_if_behind(&self, cx: Context, headers: &HeaderMap) -> Result<Option<Hop>> {
+        let hop = match self.node.upstream() {
+            Some(_) => {
+                self.hop_to_primary(Context { consistency: Some(Consistency::Quorum), ..cx }, headers).await
+            }
+            None => Err(self.node.topology().no_primary()),
+        };
+        hop.map_err(|why| {
+            let what = "this node may lack the newest writes, so try again, or accept an old value with the consistency level ONE";
+            Error::new(Code::Behind, format!("{what}: {}", why.detail()))
+        })
     }
 
     /// The node that must answer; `None`: this one. `headers` say who has forwarded the request.

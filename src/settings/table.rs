@@ -28,8 +28,8 @@ use crate::{
         units::{parse_bytes, parse_span},
     },
     node::{
-        Fsync, Policy, TierSettings, key_rules::parse_prefix, set_settings::Values,
-        traffic::unread::UNREAD_MAX, upgrade::FORMAT_MAX, users::hex_hash,
+        Fsync, Policy, TierSettings, key_rules::parse_prefix, replication::read_index::ReadLevel,
+        set_settings::Values, traffic::unread::UNREAD_MAX, upgrade::FORMAT_MAX, users::hex_hash,
     },
     placement::autoscale::{Autoscale, parse_sets},
     replica_set::timing::Timing,
@@ -215,8 +215,7 @@ settings! {
     Replication "min-write-level" "LEVEL", choice::<WriteLevel>(), field allows_one: bool = false,
         set |c, level| c.allows_one = level == WriteLevel::One;
     /// What a member of a replica set does for an HTTP or gRPC read without a consistency level [default: latest]
-    Replication "default-read-level" "LEVEL", choice::<ReadLevel>(), field reads_locally: bool = false,
-        set |c, level| c.reads_locally = level == ReadLevel::One;
+    Replication "default-read-level" "LEVEL", choice::<ReadLevelFlag>(), field read_level: ReadLevel = ReadLevel::Latest;
     /// Answer Redis Cluster clients even while there is a single replica set. Use it to switch clients to that mode
     /// before another set joins
     Replication "redis-cluster", switch(), set |c, is_on| c.server.resp.get_or_insert_default().redis_cluster = is_on;

@@ -14,6 +14,7 @@ use crate::{
     node::{
         Codec, Fsync,
         error::{Error, Result},
+        replication::read_index::ReadLevel,
         size_limits::{KEY_SIZE, VALUE_SIZE},
     },
     placement::zone_policy::parse_zone,
@@ -45,9 +46,11 @@ pub(crate) enum FsyncFlag {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum ReadLevel {
-    /// It first catches up with its primary, so the read sees every acknowledged write.
+pub(super) enum ReadLevelFlag {
+    /// It first catches up with its primary, so the read sees every acknowledged write. Without a primary the read fails.
     Latest,
+    /// It tries to catch up for a second, and otherwise answers from its own copy. A remote member does not try.
+    PreferLatest,
     /// It answers from its own copy at once, which may be stale.
     One,
 }
@@ -102,6 +105,16 @@ impl From<FsyncFlag> for Fsync {
             FsyncFlag::Always => Fsync::Always,
             FsyncFlag::Interval => Fsync::Interval,
             FsyncFlag::Never => Fsync::Never,
+        }
+    }
+}
+
+impl From<ReadLevelFlag> for ReadLevel {
+    fn from(flag: ReadLevelFlag) -> Self {
+        match flag {
+            ReadLevelFlag::Latest => ReadLevel::Latest,
+            ReadLevelFlag::PreferLatest => ReadLevel::PreferLatest,
+            ReadLevelFlag::One => ReadLevel::One,
         }
     }
 }

@@ -10,6 +10,7 @@ mod copies;
 mod damage;
 mod databases;
 mod dev;
+mod exports;
 mod failover;
 mod format;
 mod founding;

@@ -1,4 +1,4 @@
-//! `/save` and `/load`: export files in the data directory.
+//! `/save` and `/load`: export files in the data directory of the primary.
 
 use std::borrow::Cow;
 
@@ -35,7 +35,12 @@ struct FileBody<'a> {
 }
 
 pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Response> {
-    let (name, start) = (export_name(&app, request).await?, Instant::now());
+    let name = ExportName::parse(named_file(&app, request).await?.as_deref().unwrap_or(NAME_DEFAULT))?;
+    let (log, start) = (app.node.log(), Instant::now());
+    // A replaced primary would save old values.
+    if log.is_member() && log.commit_position().await.is_none() {
+        return Err(app.node.topology().no_primary().into());
+    }
     let saved = app.node.save(name.clone()).await?;
     let part = app.node.placement().map(|placement| (placement.own, placement.map.sets.len()));
     let message = part.filter(|(_, sets)| *sets > 1).map_or_else(
@@ -53,7 +58,11 @@ pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Respons
 }
 
 pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Response> {
-    let name = export_name(&app, request).await?;
+    let named = named_file(&app, request).await?;
+    let name = ExportName::parse(named.as_deref().unwrap_or(NAME_DEFAULT))?;
+    if let Some(members) = &app.members {
+        members.own().check_export(name.clone(), named.is_none()).await?;
+    }
     let loaded = app.node.load(name).await?;
     Ok(json_reply(json!({
         "status": "ok",
@@ -63,17 +72,18 @@ pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Respons
     })))
 }
 
-async fn export_name(app: &App, request: Request) -> NodeResult<ExportName> {
+/// The file that the request names, if any.
+async fn named_file(app: &App, request: Request) -> NodeResult<Option<String>> {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &["file"])?;
     if let Some(name) = query.text("file")? {
-        return ExportName::parse(name);
+        return Ok(Some(name.to_owned()));
     }
     if parts.method != Method::POST {
-        return ExportName::parse(NAME_DEFAULT);
+        return Ok(None);
     }
     let received = app.bodies.read(&parts, body, JSON_OVERHEAD, app.settings.body_deadline).await?;
     let body: FileBody<'_> =
         if received.bytes.is_empty() { FileBody::default() } else { object(&received.bytes)? };
-    ExportName::parse(body.file.as_deref().unwrap_or(NAME_DEFAULT))
+    Ok(body.file.map(Cow::into_owned))
 }

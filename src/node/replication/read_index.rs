@@ -4,26 +4,44 @@
 //! trip share the next one. `replica_set::read_index` sends the requests.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use emberkeep_storage::{Lsn, Role};
 use tokio::{
     sync::{Notify, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
-use super::ReplicatedLog;
+use super::{
+    ReplicatedLog,
+    upstream::{ELECTION_MAX, ELECTION_POLL},
+};
 
-/// After this time a read falls back to the member's own copy.
+/// How long a read waits for one answer of the primary, and for the writes that this member lacks.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// What a member does for a read without a consistency level.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReadLevel {
+    /// The read sees every acknowledged write, or fails.
+    #[default]
+    Latest,
+    /// The member tries to catch up, and serves its own copy if that fails.
+    PreferLatest,
+    /// The member serves its own copy at once.
+    One,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ReadIndex {
-    /// Set by `--default-read-level one`.
-    is_off: AtomicBool,
-    /// This member is in a zone without votes, where a round trip to the primary would be slow.
+    /// The value of `--default-read-level`.
+    level: OnceLock<ReadLevel>,
+    /// This member is in a zone without votes, where a round trip to the primary is slow.
     is_remote: AtomicBool,
     wanted: Notify,
     /// The number of the last round that has begun, and of the last one that a read needs.
@@ -34,8 +52,9 @@ pub(crate) struct ReadIndex {
 }
 
 impl ReadIndex {
-    pub fn switch_off(&self) {
-        self.is_off.store(true, Ordering::Relaxed);
+    /// Sets the level of `--default-read-level`, once.
+    pub fn set_level(&self, level: ReadLevel) {
+        self.level.get_or_init(|| level);
     }
 
     pub fn set_remote(&self, is_remote: bool) {
@@ -46,8 +65,17 @@ impl ReadIndex {
         self.is_remote.load(Ordering::Relaxed)
     }
 
+    /// The level of a read on this member. `accepts_stale`: its client prefers an old value to an error.
+    pub fn level(&self, accepts_stale: bool) -> ReadLevel {
+        match self.level.get().copied().unwrap_or_default() {
+            ReadLevel::Latest if !accepts_stale => ReadLevel::Latest,
+            ReadLevel::Latest | ReadLevel::PreferLatest if !self.is_remote() => ReadLevel::PreferLatest,
+            _ => ReadLevel::One,
+        }
+    }
+
     pub fn is_on(&self) -> bool {
-        !self.is_off.load(Ordering::Relaxed) && !self.is_remote()
+        self.level(false) != ReadLevel::One
     }
 
     /// Calls `ask` whenever reads wait. Never returns.
@@ -82,22 +110,47 @@ impl ReplicatedLog {
         self.is_member() && self.replication.read_index.is_on() && self.may_be_stale()
     }
 
-    /// Waits until this member has every write that was acknowledged before the call. False if that is not known in time.
+    /// Waits until this member has every write that was acknowledged before the call. Waits for an election as long as a write does.
+    /// False if no primary answers by then, or if this member lags.
     pub async fn catch_up(&self) -> bool {
-        let caught_up = async {
-            if self.commit_position().await.is_some() {
-                return Some(());
+        let position = async {
+            loop {
+                let (position, view) = (self.read_position().await, self.set_view());
+                if position.is_some() || view.lacks_quorum || view.is_stalled && self.upstream().is_some() {
+                    return position;
+                }
+                sleep(ELECTION_POLL).await;
             }
-            // A member that is far behind would make every read wait in vain.
-            let primary = self.upstream().filter(|_| !self.set_view().is_stalled)?.primary;
-            let position = tokio::select! {
-                biased;
-                position = self.replication.read_index.position() => position?,
-                () = self.until_replaced(&primary) => return None,
-            };
-            self.replication.applied.subscribe().wait_for(|applied| *applied >= position).await.ok().map(drop)
         };
-        timeout(CATCH_UP_MAX, caught_up).await == Ok(Some(()))
+        let Ok(Some(position)) = timeout(ELECTION_MAX, position).await else { return false };
+        timeout(CATCH_UP_MAX, self.until_applied(position)).await == Ok(true)
+    }
+
+    /// As [`catch_up`](Self::catch_up), but asks only once, and gives up after [`CATCH_UP_MAX`].
+    pub async fn try_catch_up(&self) -> bool {
+        let caught_up = async {
+            let Some(position) = self.read_position().await else { return false };
+            self.until_applied(position).await
+        };
+        timeout(CATCH_UP_MAX, caught_up).await == Ok(true)
+    }
+
+    /// The LSN that this member must apply before a read, which is zero on a confirmed primary. `None` if it is not known.
+    async fn read_position(&self) -> Option<Lsn> {
+        if self.commit_position().await.is_some() {
+            return Some(Lsn::ZERO);
+        }
+        // A member that is far behind would make every read wait in vain.
+        let primary = self.upstream().filter(|_| !self.set_view().is_stalled)?.primary;
+        tokio::select! {
+            biased;
+            position = self.replication.read_index.position() => position,
+            () = self.until_replaced(&primary) => None,
+        }
+    }
+
+    async fn until_applied(&self, position: Lsn) -> bool {
+        self.replication.applied.subscribe().wait_for(|applied| *applied >= position).await.is_ok()
     }
 
     /// On the primary: an LSN that covers every write that any node has acknowledged before the call.
@@ -119,7 +172,6 @@ impl ReplicatedLog {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
-    use tokio::time::sleep;
 
     use super::*;
 

@@ -13,9 +13,9 @@ use crate::node::{
 };
 
 /// How long a request waits for a new primary of the replica set: usually there is one within two seconds.
-const ELECTION_MAX: Duration = Duration::from_secs(5);
+pub(super) const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// Polling interval of the wait for an election.
-const ELECTION_POLL: Duration = Duration::from_millis(10);
+pub(super) const ELECTION_POLL: Duration = Duration::from_millis(10);
 /// Polling interval for the replacement of a primary that has not answered.
 const REPLACED_POLL: Duration = Duration::from_millis(100);
 /// How long a reply to a forwarded write waits until this node has the write.

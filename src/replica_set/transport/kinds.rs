@@ -32,3 +32,6 @@ pub(crate) const UPGRADE_TO: u8 = 13;
 pub(crate) const ACCESS_STATE: u8 = 14;
 /// As [`WAIT`], and then syncs the log. Only members of a zone without votes get it.
 pub(crate) const SYNC: u8 = 15;
+/// The age of the export with the name in the request: milliseconds, u64, little-endian, or nothing if there is no such file. 0.3.0
+/// refuses it.
+pub(crate) const EXPORT_AGE: u8 = 16;

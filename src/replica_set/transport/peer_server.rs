@@ -18,7 +18,7 @@ use super::{
     message,
     message::{ANSWERED, Message, REFUSED},
 };
-use crate::{node, node::error::Error};
+use crate::node::{self, error::Error, export::ExportName};
 
 /// One thread may be busy with a long request: freeing 256 MiB alone took 150 ms. Heartbeats then use the other one.
 const THREADS: usize = 2;
@@ -106,6 +106,11 @@ pub trait Answer: Respond {
     /// Asks a majority whether this member still leads in this term. If so, it had every committed write when the call began.
     fn confirm(&self, _term: u64) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async { false })
+    }
+
+    /// Fails if another member has a newer export of this name than this one. With `needs_all`, also if one does not answer.
+    fn check_export(&self, _name: ExportName, _needs_all: bool) -> Changing<'_> {
+        no_leader()
     }
 
     /// Makes the LSNs of all later writes greater than this one, which is of another data set.

@@ -191,6 +191,7 @@ fn a_clone_of_a_member_is_read_only_and_does_not_vote() {
         assert_detached(copy, "was copied");
         assert!(has(copy, "key", "live"));
         assert_eq!((put(copy, "key", "copy"), copy.request("GET", "/readyz", b"").status), (409, 503));
+        assert_eq!(copy.request("POST", "/save", b"").status, 200);
         assert!(copy.say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").starts_with("-ERR"));
     }
     wires.into_iter().for_each(Tripwire::assert_untouched);

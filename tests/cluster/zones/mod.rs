@@ -75,15 +75,15 @@ fn a_setting_that_cannot_work_is_refused_and_health_names_a_zone_with_a_quorum()
 }
 
 #[test]
-fn a_remote_member_reads_locally_and_the_voters_do_not_wait_for_it() {
+fn a_remote_member_reads_locally_only_at_the_level_one_and_the_voters_do_not_wait_for_it() {
     let set = in_two_sites(&TWO_SITES[..4], &["--compress", "none"]);
     until_finding(&set[3], "on the disk of 2 of 3 nodes");
-    for (value, level) in [(b"1", None), (b"2", Some(QUORUM))] {
+    for (value, level) in [(b"1", None), (b"2", Some(QUORUM)), (b"3", Some(ONE))] {
         assert!(set[3].try_put("key", value));
         let read = set[3].ask("GET", "/v1/keys/key", level.as_slice(), b"").unwrap();
         assert_eq!(
             (&read.body[..], read.header("emberkeep-possibly-stale").is_some()),
-            (&value[..], level.is_none())
+            (&value[..], level == Some(ONE))
         );
     }
     set[3].signal("STOP");
@@ -107,6 +107,9 @@ fn a_remote_member_reads_locally_and_the_voters_do_not_wait_for_it() {
     }
     set[3].signal("CONT");
     until_finding(&set[0], "on the disk of 2 of 3 nodes");
+    (0..3).for_each(|node| set[node].signal("STOP"));
+    assert_eq!(set[3].request("GET", "/v1/keys/key", b"").status, 503);
+    assert!(set[3].get("key").is_some());
 }
 
 #[test]
@@ -213,9 +216,11 @@ fn a_set_gets_slots_only_with_a_remote_member_and_that_site_reads_its_own_writes
     let key = first.key_of_set(2);
     let read = || first[3].request("GET", &key_target(&key), b"");
     // The map lists the new member a moment later.
-    eventually(|| read().header("emberkeep-possibly-stale").is_some());
+    first[3].wait_status("the new member", |status| status["cluster"]["sets"][1]["nodes"][3].is_object());
     for value in 0..50 {
-        assert!(first[3].try_put(&key, &[value]));
+        // A write in the voting site does not wait for the remote member.
+        let node = if value % 2 == 0 { &first[3] } else { &second[0] };
+        assert!(node.try_put(&key, &[value]));
         assert_eq!(read().body, [value]);
     }
 }
