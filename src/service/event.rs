@@ -17,6 +17,8 @@ pub(crate) struct Subscription {
     pub kinds: Vec<EventKind>,
     /// Whether events include the values, unless they are long.
     pub values: bool,
+    /// Treats the client as no admin, because the node that forwards its request has found so. This node may not require API keys.
+    pub hides_past_values: bool,
     /// The replica set, in a cluster.
     pub set: Option<u16>,
 }

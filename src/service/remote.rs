@@ -20,7 +20,9 @@ use super::{
     reply::{field, incomplete, read},
 };
 use crate::{
-    name::header::{ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, POSSIBLY_STALE, SEQ, STALENESS_MS},
+    name::header::{
+        ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, NO_PAST_VALUES, POSSIBLY_STALE, SEQ, STALENESS_MS,
+    },
     node::{
         Condition, Expiry, Level, Put,
         error::{Code, Error, KEY_SETTING, Result},
@@ -156,7 +158,9 @@ impl Service {
         );
         target.extend(wanted.since.map(|since| format!("&since={since}")));
         target.extend(wanted.set.map(|set| format!("&set={set}")));
-        let reply = self.request(call, &hop, (Method::GET, target, Bytes::new(), vec![])).await?;
+        let more = (!call.is_admin()).then(|| (HeaderName::from_static(NO_PAST_VALUES), "1".to_owned()));
+        let reply =
+            self.request(call, &hop, (Method::GET, target, Bytes::new(), Vec::from_iter(more))).await?;
         Ok(events_in(reply.into_body()))
     }
 

@@ -3,6 +3,9 @@
 //! Each event has the log position after its change. A client that reconnects sends the last one, to this node or another one
 //! with the same data, and misses nothing. Only durable changes are sent, and in a replica set only those that a quorum has. The
 //! log is the buffer for a slow client.
+//!
+//! The log also keeps deleted values, which only an admin may read. For other clients, a change from before the connection has its
+//! value only if the key still holds it.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -20,7 +23,7 @@ use super::{
 use crate::{
     net::budget::{Budget, Share},
     node::{
-        Fsync, Node, Reason,
+        Fsync, Key, Lsn, Node, Reason,
         access::{Pass, Right},
         changes::{Change, ChangePlace, Changes, Watched, What},
         error::{Code, Error, Result},
@@ -66,8 +69,12 @@ impl Service {
         })?;
         let watched =
             Watched { prefix: wanted.prefix.clone(), database: call.database, values: wanted.values };
+        let changes = self.node.changes(watched, wanted.since).await?;
+        let hides_past_values = wanted.hides_past_values || !call.is_admin();
         let feed = Feed {
-            changes: self.node.changes(watched, wanted.since).await?,
+            changes,
+            database: call.database,
+            hidden_until: if hides_past_values { self.node.stats().appended } else { Lsn::ZERO },
             node: self.node.clone(),
             budget: self.requests.clone(),
             kinds: wanted.kinds.clone(),
@@ -95,6 +102,9 @@ struct Feed {
     node: Arc<Node>,
     budget: Arc<Budget>,
     changes: Changes,
+    database: u16,
+    /// The changes up to this LSN come only with values that are still current.
+    hidden_until: Lsn,
     kinds: Vec<EventKind>,
     /// The client has not named a replica set, because there was only one.
     of_all_sets: bool,
@@ -116,8 +126,12 @@ impl Feed {
             while len < GROUP_LEN
                 && let Some(change) = self.pending.pop_front()
             {
-                let event = event_of(&self.node, change).await?;
+                let is_hidden = change.place.lsn <= self.hidden_until;
+                let mut event = event_of(&self.node, change).await?;
                 if event.kind.is_some_and(|kind| self.kinds.contains(&kind)) {
+                    if is_hidden {
+                        drop_past_value(&self.node, self.database, &mut event).await;
+                    }
                     let value = event.put.as_ref().and_then(|put| put.value.as_ref());
                     len += EVENT_LEN + event.key.iter().chain(value).map(Bytes::len).sum::<usize>();
                     self.position = event.position;
@@ -181,6 +195,17 @@ impl Feed {
             return Err(Error::new(Code::Misdirected, what));
         }
         self.pass.iter().try_for_each(|pass| node.access().check_pass(pass))
+    }
+}
+
+/// Removes the value from an event, unless its key is known to hold it now. Versions cannot show that, because all writes of a
+/// transaction share one.
+async fn drop_past_value(node: &Node, database: u16, event: &mut Event) {
+    let (Some(key), Some(put)) = (&event.key, &mut event.put) else { return };
+    let Some(value) = put.value.take() else { return };
+    let Ok(Some(entry)) = node.peek_in(Key { namespace: database, bytes: key }).await else { return };
+    if entry.value_len() == value.len() && node.value(&entry).await.is_ok_and(|current| *current == *value) {
+        put.value = Some(value);
     }
 }
 

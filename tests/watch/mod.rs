@@ -15,9 +15,12 @@ use std::{
 use emberkeep::tool::crash_test::random::Random;
 use serde_json::Value;
 
+use crate::grpc::{self, messages::WatchRequest};
 use crate::support::{
-    Node, ReplyExt, Writer, budget,
+    Node, ReplyExt, Security, Site, Writer, budget,
     client::{Connection, connect},
+    endpoint::QUORUM,
+    security::ADMIN_KEY,
     size::seed,
     wait::{eventually, rounds},
 };
@@ -35,11 +38,16 @@ type Event = (String, String, Value);
 impl Watcher {
     /// Continues behind `place`, or begins now if it is empty.
     fn open(address: SocketAddr, query: &str, place: &str) -> io::Result<Watcher> {
-        let connection = connect(address)?;
         let last = if place.is_empty() { String::new() } else { format!("Last-Event-ID: {place}\r\n") };
+        Ok(Watcher { place: place.to_owned(), ..Watcher::open_with(address, query, &last)? })
+    }
+
+    /// Opens a stream with these lines of headers.
+    fn open_with(address: SocketAddr, query: &str, headers: &str) -> io::Result<Watcher> {
+        let connection = connect(address)?;
         connection
-            .send(format!("GET /v1/watch?{query} HTTP/1.1\r\nHost: localhost\r\n{last}\r\n").as_bytes())?;
-        let mut watcher = Watcher { connection, place: place.to_owned() };
+            .send(format!("GET /v1/watch?{query} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").as_bytes())?;
+        let mut watcher = Watcher { connection, place: String::new() };
         let head = watcher.line()?;
         if !head.starts_with("HTTP/1.1 200") {
             return Err(io::Error::other(head));
@@ -126,6 +134,90 @@ fn changes_come_in_order_with_what_a_client_asked_for() {
     {
         let refused = Watcher::open(address, query, "").err().expect(query).to_string();
         assert!(refused.contains(&status.to_string()), "{query}: {refused}");
+    }
+}
+
+/// The values of the next puts. A put without a value is `-`.
+fn values(watcher: &mut Watcher, count: usize) -> Vec<String> {
+    Vec::from_iter((0..count).map(|_| watcher.change().2["value"].as_str().unwrap_or("-").to_owned()))
+}
+
+/// Regression: a key with the role `read` could fetch every value in the log.
+#[tokio::test]
+async fn only_an_admin_gets_values_that_were_gone_before_the_connection() {
+    let server = Site::with(Security::Keys).start("data", &[]);
+    let long = "compressed".repeat(5000);
+    let (mut client, set_long) = (server.connect(), format!("SET long {long}"));
+    for line in
+        ["SET f flushed", "FLUSHALL", "SET d deleted", "DEL d", "SET e expired PX 1", "SET r replaced"]
+    {
+        client.say(line);
+    }
+    for line in ["SET r replacer", "EXPIRE r 1000", "MULTI", "SET t first", "SET t later", "EXEC", &set_long]
+    {
+        client.say(line);
+    }
+    eventually(|| server.get("e").is_none());
+    server.put("last", b"last");
+    let open =
+        |headers: &str| Watcher::open_with(server.http, "since=0&values=true&events=put", headers).unwrap();
+    let mut admin = open(&format!("x-api-key: {ADMIN_KEY}\r\n"));
+    let mut all = Vec::<String>::new();
+    while all.last().is_none_or(|value| value != "last") {
+        all.extend(values(&mut admin, 1));
+    }
+    assert_eq!(all[..5], ["flushed", "deleted", "expired", "replaced", "replacer"]);
+    let is_current = |value: &str| ["replacer", "later", &long, "last"].contains(&value);
+    let current =
+        Vec::from_iter(all.iter().map(|value| if is_current(value) { value.as_str() } else { "-" }));
+
+    // A node that forwards a stream says so if its client is no admin.
+    let mut forwarded = open(&format!("x-api-key: {ADMIN_KEY}\r\nemberkeep-no-past-values: 1\r\n"));
+    let mut watchers = vec![];
+    for role in ["read", "write"] {
+        let request = format!(r#"{{"name":"{role}","role":"{role}"}}"#);
+        let created = server.insist("POST", "/v1/api-keys", request.as_bytes()).json();
+        let key = created["key"].as_str().unwrap();
+        let mut watcher = open(&format!("x-api-key: {key}\r\n"));
+        assert_eq!(values(&mut watcher, all.len()), current, "{role}");
+        watchers.push(watcher);
+
+        let mut request =
+            tonic::Request::new(WatchRequest { since: "0".into(), values: true, ..WatchRequest::default() });
+        request.metadata_mut().insert("x-api-key", key.parse().unwrap());
+        let mut cache = grpc::client(server.http).await;
+        let (mut changes, mut seen) =
+            (cache.watch(request).await.unwrap().into_inner(), Vec::<String>::new());
+        while seen.last().is_none_or(|value| value != "last") {
+            let value = changes.message().await.unwrap().unwrap().value;
+            seen.extend(value.map(|value| String::from_utf8(value.to_vec()).unwrap()));
+        }
+        assert_eq!(seen, ["replacer", "later", &long, "last"], "{role}");
+    }
+    assert_eq!(values(&mut forwarded, all.len()), current);
+
+    // A connected client could have read this value.
+    client.say("SET brief seen");
+    client.say("DEL brief");
+    for watcher in &mut watchers {
+        assert_eq!(values(watcher, 1), ["seen"]);
+    }
+}
+
+/// Regression: a client that follows the HTML standard took the absent id for its position, and missed all writes until it reconnected.
+#[test]
+fn the_reply_that_asks_an_event_source_to_retry_repeats_its_position() {
+    let mut primary = Node::start(&[]);
+    let replica = primary.start_replica(&[]);
+    replica.wait_ready();
+    primary.kill();
+    for (query, last, id) in
+        [("", "7-2", "id: 7-2\n"), ("since=5", "7", "id: 7\n"), ("since=5", "", "id: 5\n"), ("", "", "")]
+    {
+        let headers = [("accept", "text/event-stream"), ("last-event-id", last), QUORUM];
+        let text = replica.ask("GET", &format!("/v1/watch?{query}"), &headers, b"").unwrap().text();
+        let expected = format!("retry: 1000\n{id}event: end\ndata: ");
+        assert!(text.starts_with(&expected), "{text}");
     }
 }
 

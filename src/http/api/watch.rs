@@ -15,7 +15,11 @@ use crate::{
         Shared,
         message::{error::Result, headers, json::put_text, query::Query, reply},
     },
-    node::error::{Error, Result as NodeResult},
+    name::header::NO_PAST_VALUES,
+    node::{
+        changes::ChangePlace,
+        error::{Error, Result as NodeResult},
+    },
     service::{
         call::Call,
         event::{Event, EventKind, Subscription, parse_since},
@@ -30,24 +34,23 @@ const RETRY: &str = "retry: 1000\n";
 
 pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &PARAMETERS)?;
-    // An EventSource reconnects to the same URL, so the header is newer than the parameter.
-    let last = headers::single(request.headers(), &LAST_EVENT_ID)?.filter(|id| !id.is_empty());
     let wanted = Subscription {
         prefix: prefix_of(&query)?,
-        since: last.or(query.text("since")?).map(parse_since).transpose()?,
+        since: since_of(&request)?,
         kinds: kinds_of(query.text("events")?)?,
         values: query.flag("values")?,
+        hides_past_values: request.headers().contains_key(NO_PAST_VALUES),
         set: set_of(&query)?,
     };
     let is_event_source = headers::accepts(request.headers(), MEDIA_TYPE);
     let call =
         Call { pass: request.extensions_mut().remove(), database: query.database()?, ..Call::default() };
-    let mut first = RETRY;
+    let (mut first, mut since) = (RETRY, wanted.since);
     let pieces = app.service.watch_here(&call, &wanted).await?.map(move |events| {
-        let mut piece = std::mem::take(&mut first).to_owned();
+        let (mut piece, since) = (std::mem::take(&mut first).to_owned(), since.take());
         match events {
             Ok(events) => piece.extend(events.into_iter().map(|event| format_event(event, is_event_source))),
-            Err(error) => piece.push_str(&end(&error)),
+            Err(error) => piece.push_str(&end(&error, since)),
         }
         Ok::<_, !>(piece)
     });
@@ -55,8 +58,16 @@ pub(crate) async fn watch(State(app): Shared, mut request: Request) -> Result<Re
 }
 
 /// The reply to an EventSource that has to try again later. It would give up at any status but 200.
-pub(crate) fn try_again(error: &Error) -> Response {
-    stream(Body::from([RETRY, &end(error)].concat()))
+pub(crate) fn try_again(error: &Error, since: Option<ChangePlace>) -> Response {
+    stream(Body::from([RETRY, &end(error, since)].concat()))
+}
+
+/// The position at which a request resumes.
+pub(crate) fn since_of(request: &Request) -> NodeResult<Option<ChangePlace>> {
+    let query = Query::parse(request.uri().query(), &PARAMETERS)?;
+    // An EventSource reconnects to the same URL, so the header is newer than the parameter.
+    let last = headers::single(request.headers(), &LAST_EVENT_ID)?.filter(|id| !id.is_empty());
+    last.or(query.text("since")?).map(parse_since).transpose()
 }
 
 /// The replica set that a request names.
@@ -86,8 +97,14 @@ fn stream(body: Body) -> Response {
     response
 }
 
-fn end(error: &Error) -> String {
-    format!("event: end\ndata: {}\n\n", json!({ "code": error.code().as_str(), "detail": error.detail() }))
+/// The last event. If it is also the first, it repeats the client's position `since`: each stream begins with an empty last event id,
+/// which an event without an id would publish.
+fn end(error: &Error, since: Option<ChangePlace>) -> String {
+    let id = since.map(|since| format!("id: {since}\n")).unwrap_or_default();
+    format!(
+        "{id}event: end\ndata: {}\n\n",
+        json!({ "code": error.code().as_str(), "detail": error.detail() })
+    )
 }
 
 fn format_event(event: Event, is_event_source: bool) -> String {

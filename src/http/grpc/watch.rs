@@ -34,6 +34,7 @@ pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
         since: (!since.is_empty()).then(|| parse_since(&since)).transpose()?,
         kinds,
         values,
+        hides_past_values: false,
         set: set
             .map(u16::try_from)
             .transpose()

@@ -33,9 +33,10 @@ use crate::{
             query::Query,
         },
     },
+    name::header::NO_PAST_VALUES,
     node::{
         AckBarrier, Written,
-        access::Pass,
+        access::{Pass, Right},
         error::{Code, Error, Result},
     },
     service::{
@@ -260,6 +261,9 @@ async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result
         Subject::Watch => {
             let query = Query::parse(query, &watch::PARAMETERS)?;
             check_key(request.extensions(), query.database()?, &listing::prefix_of(&query)?)?;
+            if request.extensions().get::<Pass>().is_some_and(|pass| pass.grant().right < Right::Admin) {
+                request.headers_mut().insert(NO_PAST_VALUES, HeaderValue::from_static("1"));
+            }
             return watch::set_of(&query).map(Target::Watched);
         }
         Subject::Listing => {

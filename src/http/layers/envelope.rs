@@ -63,6 +63,7 @@ pub(crate) fn complete<S: Next>(
     let (edge, policy, map) = (&scope.state, scope.endpoint.policy, request.headers());
     let (id, origin) = (edge.ids.of(map), edge.cors.origin(map));
     let is_event_source = policy.timeout == Timeout::Stream && headers::accepts(map, watch::MEDIA_TYPE);
+    let since = is_event_source.then(|| watch::since_of(&request).ok().flatten()).flatten();
     next.call(request).map_ok(move |mut response| {
         if let Some(Failure(error)) = response.extensions_mut().remove() {
             log_failure(&error, &id);
@@ -71,7 +72,7 @@ pub(crate) fn complete<S: Next>(
                 && [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS]
                     .contains(&response.status())
             {
-                response = watch::try_again(&error);
+                response = watch::try_again(&error, since);
                 response.extensions_mut().insert(error.code());
                 // The next connection may reach a server that is ready.
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
