@@ -21,9 +21,10 @@ use self::messages::{
 use crate::{
     http::fixture::{Server, VALUE_MAX},
     support::{
-        Node, ReplyExt, Security, Site,
+        Cluster, Node, ReplyExt, Security, Site,
         book::noise,
         endpoint::QUORUM,
+        faults::others,
         security::ADMIN_KEY,
         wait::{eventually, rounds},
     },
@@ -352,6 +353,19 @@ async fn next(changes: &mut Streaming<WatchResponse>) -> WatchResponse {
         }
     }
     unreachable!()
+}
+
+/// Only `emberkeep-code` tells a refusal from a lost connection, after which a write may have happened.
+#[tokio::test]
+async fn a_refusal_has_a_code_and_a_lost_connection_has_none() {
+    let mut set = Cluster::set(&[]);
+    let last = (set.primary() + 1) % 3;
+    others(last).into_iter().for_each(|node| set[node].kill());
+    set[last].says("nothing can be written");
+    let mut cache = client(set[last].http).await;
+    assert_eq!(why(cache.put(put("key", "1")).await), (Code::Unavailable, "read-only-replica".into()));
+    set[last].kill();
+    assert_eq!(why(cache.put(put("key", "1")).await).1, "");
 }
 
 #[tokio::test]
