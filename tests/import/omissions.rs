@@ -118,9 +118,10 @@ fn each_set_of_a_cluster_gets_the_functions_and_has_its_keys_compared() {
     let (keys, mut client) = ([1, 2].map(|set| cluster.key_of_set(set)), source.connect());
     client.run(&["FUNCTION", "LOAD", LIBRARY]);
     let import = format!("import {} --to {}", source.redis_url(), cluster[0].redis_url());
-    for (value, code) in [("old", 0), ("old", 0), ("new", 1)] {
+    // The cluster has these keys from the start.
+    for (value, flag, code) in [("old", " --overwrite", 0), ("old", "", 0), ("new", "", 1)] {
         keys.iter().for_each(|key| drop(client.run(&["SET", key, value])));
-        let said = source.site.run(&import).is(code, &[]).text();
+        let said = source.site.run(&format!("{import}{flag}")).is(code, &[]).text();
         assert!(keys.iter().all(|key| said.contains(&format!("{key:?}")) == (code == 1)), "{said}");
     }
     assert!((0..2).all(|node| cluster[node].say("FUNCTION LIST").contains("shop")));

@@ -5,6 +5,7 @@
 use std::{
     fs::File,
     io::{self, BufReader, Seek, Write},
+    os::unix::fs::FileExt,
     path::Path,
 };
 
@@ -61,7 +62,8 @@ impl Visit {
         let (connection, mut file) = (&mut source.connection, tempfile::tempfile_in(dir)?);
         connection.stage(&[b"SYNC"]);
         connection.flush()?;
-        if let Some(text) = connection.line()?.strip_prefix('-') {
+        let header = connection.line()?;
+        if let Some(text) = header.strip_prefix('-') {
             return Err(match Refusal::of(text) {
                 refusal if refusal.ends_by_itself() => connection.refused(text).into(),
                 _ => Failure::Lasting(format!("refuses SYNC, which needs an admin key ({text})")),
@@ -75,7 +77,10 @@ impl Visit {
                 break;
             }
         }
-        // Only the checksum shows that the dump is whole: its end mark is also missing if slots have moved.
+        if ends_with(&file, header.trim_start_matches("$EOF:").as_bytes())? {
+            return Ok(open(file)?);
+        }
+        // A whole dump lacks its end mark too if slots have moved.
         match verify(file.try_clone()?) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 Err(Failure::Passing("has not finished a dump, and its log says why"))
@@ -83,6 +88,13 @@ impl Visit {
             verified => Ok(verified.and_then(|()| open(file))?),
         }
     }
+}
+
+fn ends_with(file: &File, mark: &[u8]) -> io::Result<bool> {
+    let Some(offset) = file.metadata()?.len().checked_sub(mark.len() as u64) else { return Ok(false) };
+    let mut end = vec![0; mark.len()];
+    file.read_exact_at(&mut end, offset)?;
+    Ok(end == mark)
 }
 
 fn open(mut file: File) -> io::Result<Dump> {
