@@ -1,4 +1,4 @@
-//! The public settings of the server, as data. These structs cannot grow, so a new setting is a row of the table in `settings`.
+//! The public settings of the server, as data. A new setting is a row of the table in `settings`.
 //!
 //! They are validated once, before anything is opened, and an error names the valid values. Components (disk, clock) are
 //! not settings.

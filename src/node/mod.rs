@@ -390,11 +390,7 @@ impl Node {
         let node = self.clone();
         let promotion = tokio::spawn(async move {
             let live = node.live.clone();
-            // The new primary must not evict by settings that its last frames have replaced.
-            let prepare = run_blocking(move || {
-                live.resume_inherited();
-                live.apply_settings()
-            });
+            let prepare = run_blocking(move || live.prepare_promotion());
             let promotion = node.topology.promote_to_the_end(is_forced, prepare).await?;
             node.live.store_flags().await;
             Ok(promotion)

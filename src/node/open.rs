@@ -19,9 +19,12 @@ use super::{
     export::Exports,
     import_mode::ImportMode,
     replication::ReplicatedLog,
-    settings::LiveSettings,
+    settings::{
+        LiveSettings,
+        of_set::{PROMOTING, is_promoting},
+    },
     status::HealthMonitor,
-    storage::{Storage, memory_only},
+    storage::{Storage, memory_only, notes::read_note},
     topology::Topology,
     traffic::Traffic,
 };
@@ -153,10 +156,15 @@ pub(super) fn open_storage(
         .size_limits(document::sizes_of);
     let engine = match opening {
         Opening::Primary => {
+            let was_promoted = is_promoting(read_note(&*vfs, &exports, PROMOTING));
             options.primary(settings, scope, components, progress, &|config, settings, scope| {
                 match document::settings_of(config) {
                     Some(mut stored) => {
-                        stored.follow(slice::from_ref(flags));
+                        if was_promoted {
+                            stored.adopt(flags)
+                        } else {
+                            stored.follow(slice::from_ref(flags))
+                        }
                         stored.in_force(slice::from_ref(flags)).write_to(settings, scope);
                     }
                     None => settings.eviction = Eviction::NoEviction,

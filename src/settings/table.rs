@@ -58,7 +58,7 @@ const AT_LEAST_A_SEGMENT: &str = ", never less than --segment-size, in bytes";
 settings! {
     /// All settings of a server. The rows below declare the other fields.
     struct Config {
-        /// The settings that the library takes. Programs name all fields of these structs, so the structs cannot grow.
+        /// The settings that the library takes.
         server: ServerSettings = ServerSettings::default(),
         users: UserSettings = UserSettings::default(),
         tier: Option<TierSettings> = None,

@@ -1,5 +1,7 @@
 //! Nothing is evicted until a user asks for a cache, and the data keeps its limit and its policy.
 
+use emberkeep::node::role::Decision;
+use emberkeep_storage::vfs::os::OsVfs;
 use serde_json::Value;
 
 use crate::support::{
@@ -97,6 +99,29 @@ fn a_promoted_replica_keeps_the_settings_of_its_primary() {
             assert_eq!(replica.connect().say("EXISTS old0 old1 old2 old3 old4 old5 old6 old7").int(), 8);
             replica.set_flags(flags).restart();
         }
+    }
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the files that an interrupted promotion leaves")]
+fn a_startup_that_finishes_a_promotion_keeps_the_settings_too() {
+    let mut primary = Node::start(&["--max-memory=4MiB", "--eviction=noeviction"]);
+    let mut replica = primary.start_replica(&["--eviction=lru"]);
+    primary.put("key", b"1");
+    replica.insist("GET", "/v1/keys/key", b"");
+    replica.kill();
+    primary.kill();
+    let left = Decision::load(&OsVfs, &replica.data_dir).unwrap().follows;
+    Decision { left, ..Decision::default() }.save(&OsVfs, &replica.data_dir).unwrap();
+    std::fs::write(replica.data_dir.join("exports/.promoting"), "yes").unwrap();
+    for (flag, policy) in
+        [("--eviction=lru", "noeviction"), ("--eviction=lru", "noeviction"), ("--eviction=lfu", "lfu")]
+    {
+        replica.set_flags(&[flag]).restart();
+        assert_eq!(
+            (replica.info("role"), limits(&replica)),
+            ("master".to_owned(), (4 * MIB, policy.to_owned()))
+        );
     }
 }
 

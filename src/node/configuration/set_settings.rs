@@ -63,13 +63,26 @@ impl Values {
         }
     }
 
-    /// The values that all members have in their flags, or that most have if they differ. Absent flags do not count.
+    /// The flags of a set: the median memory limit, the highest limit of items, and the safest policy. Absent flags do not count.
     pub fn common(flags: &[Values]) -> Values {
         let policies = flags.iter().filter_map(|flags| flags.eviction.clone());
         Values {
             max_bytes: median(flags.iter().filter_map(|flags| flags.max_bytes).collect()),
             max_items: flags.iter().filter_map(|flags| flags.max_items).max(),
             eviction: policies.max_by_key(|name| (caution(name), name.clone())),
+            ..Values::default()
+        }
+    }
+
+    /// As [`common`](Self::common), with only the limits that all members have, and a policy only if all have the same.
+    fn given_to_all(flags: &[Values]) -> Values {
+        let common = Values::common(flags);
+        Values {
+            max_bytes: common.max_bytes.filter(|_| flags.iter().all(|own| own.max_bytes.is_some())),
+            max_items: common.max_items.filter(|_| flags.iter().all(|own| own.max_items.is_some())),
+            eviction: common
+                .eviction
+                .filter(|name| flags.iter().all(|own| own.eviction.as_ref() == Some(name))),
             ..Values::default()
         }
     }
@@ -174,18 +187,9 @@ impl Stored {
 
     /// Takes the changed flags that all members agree on. `flags` are those of all members.
     pub fn follow(&mut self, flags: &[Values]) {
-        let common = Values::common(flags);
-        let is_alike =
-            |own: &Values| own.max_bytes.zip(common.max_bytes).is_some_and(|(a, b)| is_nearly(a, b));
-        let agreed = Values {
-            max_bytes: common.max_bytes.filter(|_| flags.iter().all(is_alike)),
-            max_items: common.max_items.filter(|_| flags.iter().all(|own| own.max_items == common.max_items)),
-            eviction: common
-                .eviction
-                .clone()
-                .filter(|_| flags.iter().all(|own| own.eviction == common.eviction)),
-            ..Values::default()
-        };
+        let mut agreed = Values::given_to_all(flags);
+        agreed.max_bytes.take_if(|max| flags.iter().any(|own| !is_nearly(own.limit(), *max)));
+        agreed.max_items.take_if(|max| flags.iter().any(|own| own.max_items != Some(*max)));
         self.choose(self.changed_flags(&agreed), agreed);
         self.complete(flags);
     }
@@ -235,16 +239,7 @@ impl Stored {
 
     /// Fills in what is not stored yet: the limits that all nodes were given, and the safest of their policies.
     fn complete(&mut self, flags: &[Values]) {
-        let common = Values::common(flags);
-        let given = Values {
-            max_bytes: common.max_bytes.filter(|_| flags.iter().all(|own| own.max_bytes.is_some())),
-            max_items: common.max_items.filter(|_| flags.iter().all(|own| own.max_items.is_some())),
-            eviction: common
-                .eviction
-                .clone()
-                .filter(|_| flags.iter().all(|own| own.eviction == common.eviction)),
-            ..Values::default()
-        };
+        let given = Values::given_to_all(flags);
         let policy = flags.iter().map(Values::policy).max_by_key(|name| (caution(name), *name));
         let mut missing = Values { eviction: policy.map(str::to_owned), ..given.clone() };
         missing.forget(&self.values());

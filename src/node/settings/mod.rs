@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use self::{
     live::SetLogLevel,
     of_cluster::{ForwardRules, RuleFlags},
-    of_set::ChangeSet,
+    of_set::{ChangeSet, PROMOTING, is_promoting},
 };
 use crate::{
     node::{
@@ -52,8 +52,10 @@ impl LiveSettings {
         let storage = &access.storage;
         // A primary was opened with its changed flags.
         let held = match access.log.role() {
-            Role::Primary => access.config.document().unwrap_or_default().settings.changed_flags(&flags),
-            Role::Replica => Values::default(),
+            Role::Primary if !is_promoting(storage.read_note(PROMOTING)) => {
+                access.config.document().unwrap_or_default().settings.changed_flags(&flags)
+            }
+            _ => Values::default(),
         };
         let applied = Values::of(storage.engine.settings(), storage.engine.scope());
         Arc::new(LiveSettings {

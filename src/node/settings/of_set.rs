@@ -3,6 +3,7 @@
 //! A single primary stores them itself. A member passes a change to its primary, and a read replica holds it until its promotion.
 
 use std::{
+    io,
     pin::Pin,
     sync::{Arc, Weak},
     time::Duration,
@@ -28,6 +29,14 @@ use crate::{
 
 /// How often a node outside a set looks for a new configuration, role or replica.
 const KEEP_EVERY: Duration = Duration::from_millis(100);
+
+/// A note that is not empty from a promotion until the data has the flags of this node.
+pub(in crate::node) const PROMOTING: &str = ".promoting";
+
+/// Whether the note [`PROMOTING`] is set. The flags are then those of a replica, which must not count as changed.
+pub(in crate::node) fn is_promoting(note: io::Result<Option<String>>) -> bool {
+    note.is_ok_and(|text| text.is_some_and(|text| !text.is_empty()))
+}
 
 /// The primary's answer to a change.
 pub(crate) type Changed<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
@@ -174,9 +183,34 @@ impl LiveSettings {
             .map_err(|panic| Error::new(Code::Io, format!("the settings were not changed: {panic}")))?
     }
 
+    /// Prepares a read replica for its promotion, which a startup may have to finish. Blocks.
+    pub(in crate::node) fn prepare_promotion(&self) -> Result<()> {
+        if self.flags().without(&self.stored_settings().values()) != Values::default() {
+            self.write_promoting("the data lacks the flags of this node")?;
+        }
+        self.resume_inherited();
+        // The new primary must not evict by settings that its last frames have replaced.
+        self.apply_settings()
+    }
+
+    fn write_promoting(&self, text: &str) -> Result<()> {
+        let failed =
+            |error| Error::new(Code::Io, format!("cannot write the file exports/{PROMOTING}: {error}"));
+        self.storage.write_note(PROMOTING, text).map_err(failed)
+    }
+
     /// Outside a set: stores the flags of this startup or promotion. After a failure, [`keep`](Self::keep) tries again.
     pub async fn store_flags(self: &Arc<Self>) {
-        if let Err(error) = self.settle(Values::default()).await.or_else(accept_excess) {
+        let live = self.clone();
+        let end_promotion = run_blocking(move || match is_promoting(live.storage.read_note(PROMOTING)) {
+            true => live.write_promoting(""),
+            false => Ok(()),
+        });
+        let stored = async {
+            self.settle(Values::default()).await.or_else(accept_excess)?;
+            end_promotion.await
+        };
+        if let Err(error) = stored.await {
             tracing::warn!("the limits and the eviction policy are not stored with the data yet: {error}");
         }
         let (flags, in_force) = (self.flags(), self.in_force());

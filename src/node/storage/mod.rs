@@ -1,7 +1,7 @@
 //! The engine of a node, with its clock and its files. This part knows no other node.
 
 pub(super) mod memory_only;
-mod notes;
+pub(super) mod notes;
 pub(super) mod policy;
 mod tier;
 mod values;

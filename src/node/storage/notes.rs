@@ -2,26 +2,31 @@
 
 use std::io::{self, Write as _};
 
-use emberkeep_storage::vfs::{OpenMode, read_exact_at};
+use emberkeep_storage::vfs::{OpenMode, Vfs, read_exact_at};
 
 use super::Storage;
-use crate::node::export::NewFile;
+use crate::node::export::{Exports, NewFile};
 
 /// Enough for the users of the longest ACL file.
 const LEN_MAX: u64 = 128 << 20;
 
+/// As [`Storage::read_note`], before the engine is open.
+pub(in crate::node) fn read_note(vfs: &dyn Vfs, exports: &Exports, name: &str) -> io::Result<Option<String>> {
+    let file = match vfs.open(&exports.dir().join(name), OpenMode::Read) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        file => file?,
+    };
+    let mut bytes = vec![0; file.len()?.min(LEN_MAX) as usize];
+    read_exact_at(&*file, 0, &mut bytes)?;
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
 impl Storage {
     /// Reads a note. `None` if it was never written. Blocks.
     pub fn read_note(&self, name: &str) -> io::Result<Option<String>> {
-        let file = match self.vfs.open(&self.exports.dir().join(name), OpenMode::Read) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                return Ok(None);
-            }
-            file => file?,
-        };
-        let mut bytes = vec![0; file.len()?.min(LEN_MAX) as usize];
-        read_exact_at(&*file, 0, &mut bytes)?;
-        Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+        read_note(&*self.vfs, &self.exports, name)
     }
 
     /// Replaces a note atomically. Blocks.
