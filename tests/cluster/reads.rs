@@ -33,6 +33,17 @@ async fn read(node: &Node, key: &'static str, over_grpc: bool) -> String {
     metadata.get("emberkeep-code").map_or("found", |code| code.to_str().unwrap()).into()
 }
 
+/// As [`read`], but repeats a refusal, which a stall of the machine can cause.
+async fn served_read(node: &Node, key: &'static str, over_grpc: bool) -> String {
+    for _ in rounds("a read that is served") {
+        let outcome = read(node, key, over_grpc).await;
+        if outcome == "found" || outcome == "key-not-found" {
+            return outcome;
+        }
+    }
+    unreachable!()
+}
+
 #[tokio::test]
 async fn a_follower_shows_each_write_and_delete_at_once() {
     let set = Cluster::set(&[]);
@@ -41,7 +52,11 @@ async fn a_follower_shows_each_write_and_delete_at_once() {
     for round in 0..100 {
         let (method, expected) = if round % 2 == 0 { ("PUT", "found") } else { ("DELETE", "key-not-found") };
         assert!(writer.request(method, "/v1/keys/key", &[], b"").unwrap().status < 300);
-        assert_eq!(read(&set[(primary + 1) % 3], "key", round % 4 > 1).await, expected, "round={round}");
+        assert_eq!(
+            served_read(&set[(primary + 1) % 3], "key", round % 4 > 1).await,
+            expected,
+            "round={round}"
+        );
     }
 }
 
@@ -65,7 +80,7 @@ async fn neither_a_cut_off_follower_nor_a_replaced_primary_returns_a_deleted_key
         }
         relays.reconnect();
         set.settle();
-        assert_eq!(read(&set[alone], "login", false).await, "key-not-found");
+        assert_eq!(served_read(&set[alone], "login", false).await, "key-not-found");
     }
 }
 

@@ -31,7 +31,7 @@ const LOG_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Verdict {
     /// The level of the first finding.
     pub level: Severity,
-    /// Every slot has a node that serves reads. Reads may be stale while its set cannot write.
+    /// Every slot has a node that serves reads. While its set has no primary, only those that accept old values work.
     pub reads: bool,
     pub writes: bool,
     /// The weakest guarantee of all sets.

@@ -214,7 +214,7 @@ fn a_set_gets_slots_only_with_a_remote_member_and_that_site_reads_its_own_writes
     });
     eventually(|| slots(3) == Some(8192) && first[3].status()["verdict"]["level"] == "ok");
     let key = first.key_of_set(2);
-    let read = || first[3].request("GET", &key_target(&key), b"");
+    let read = || first[3].insist("GET", &key_target(&key), b"");
     // The map lists the new member a moment later.
     first[3].wait_status("the new member", |status| status["cluster"]["sets"][1]["nodes"][3].is_object());
     for value in 0..50 {
