@@ -450,6 +450,17 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
     }
 
+    /// As [`set`](Self::set), with the `Content-Type` that HTTP returns for the string.
+    pub fn set_typed(&mut self, key: &[u8], value: &[u8], content_type: &str, deadline: Option<UnixMillis>) {
+        if self.has_passed(deadline) {
+            self.delete(key);
+        } else {
+            let (content_type, expiry) = (Some(content_type), self.expiry(deadline));
+            self.tx.put(self.key(key), &Write { content_type, expiry, ..Write::new(value) });
+            self.set_events(key, deadline);
+        }
+    }
+
     #[inline]
     pub fn has_passed(&self, deadline: Option<UnixMillis>) -> bool {
         deadline.is_some_and(|at| at <= self.now() && !self.tx.is_import())

@@ -9,7 +9,7 @@ use super::{
     options::Words,
 };
 use crate::{
-    node::{Condition, Entry, Expiry, UnixMillis, transaction::Write},
+    node::{Condition, Entry},
     resp::{
         fail::{Done, Fail},
         long_values::{DueStrings, UNCOPIED_MIN, write_string},
@@ -191,10 +191,8 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
             deadline = keys.deadline(key).flatten();
         }
         match options.content_type {
-            Some(content_type) if !keys.has_passed(deadline) => {
-                set_typed(keys, key, value, content_type, deadline);
-            }
-            _ => keys.set(key, value, deadline),
+            Some(content_type) => keys.set_typed(key, value, content_type, deadline),
+            None => keys.set(key, value, deadline),
         }
     }
     match (options.gives_old, happens) {
@@ -203,22 +201,6 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
         (false, false) => reply.nil(),
     }
     Ok(())
-}
-
-/// Writes a string with the `Content-Type` that HTTP returns for it.
-fn set_typed(
-    keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    value: &[u8],
-    content_type: &str,
-    deadline: Option<UnixMillis>,
-) {
-    let expiry = Expiry::from(deadline.map(|at| keys.moment().to_engine(at)));
-    keys.tx.put(keys.key(key), &Write { content_type: Some(content_type), expiry, ..Write::new(value) });
-    keys.event("set", key);
-    if deadline.is_some() {
-        keys.event("expire", key);
-    }
 }
 
 pub fn setnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
