@@ -220,7 +220,7 @@ impl Error {
             Code::Behind => {
                 "the result depends on a write that a failover may have taken back: try again".to_owned()
             }
-            Code::CacheFull => format!("{error} settings=--max-memory,--eviction"),
+            Code::CacheFull => format!("{error} settings=--max-memory,--max-items,--eviction"),
             Code::KeyTooLarge => format!("{error} {KEY_SETTING}"),
             Code::ValueTooLarge => format!("{error} {VALUE_SETTING}"),
             _ => error.to_string(),

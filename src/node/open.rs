@@ -138,9 +138,9 @@ pub(super) fn open_storage(
 ) -> Result<Arc<Storage>> {
     let mut scope = Scope::default();
     flags.write_to(&mut settings, &mut scope);
-    if matches!(opening, Opening::Replica(..)) && flags.max_bytes.is_none() {
-        // It holds what its primary holds, whose limit may be above the derived one.
-        settings.max_bytes = None;
+    if matches!(opening, Opening::Replica(..)) {
+        // The stored limits may be above its flags. It compares those with its primary's before it follows.
+        (settings.max_bytes, settings.max_items) = (None, None);
     }
     let exports = Exports::new(components.vfs.clone(), settings.data_dir.clone());
     let given =

@@ -25,6 +25,9 @@ pub struct Limits {
     /// No memory limit was given. The node then takes that of its data, or yields to a smaller node.
     #[serde(default)]
     pub is_derived: bool,
+    /// The flag that a live change of the memory limit overrides. It counts as absent on a replica too.
+    #[serde(default)]
+    pub overridden: Option<u64>,
 }
 
 /// The limit to which the source of this node's log yields. A member reports its own to its set instead.
@@ -44,6 +47,7 @@ impl Limits {
             max_key: settings.max_key_bytes as u64,
             max_value: settings.max_value_bytes as u64,
             is_derived: false,
+            overridden: None,
         }
     }
 
@@ -62,7 +66,10 @@ impl Limits {
     pub(crate) fn to_hold(node: &Node) -> Limits {
         let limits = Limits::in_force(node.engine());
         match node.live().in_force().max_bytes {
-            Some(_) => limits,
+            Some(_) => {
+                let stored = node.live().stored_settings().max_bytes;
+                Limits { overridden: stored.filter(|it| it.value != it.flag).map(|it| it.flag), ..limits }
+            }
             None => Limits { max_memory: Some(node.stats().bytes), is_derived: true, ..limits },
         }
     }
@@ -83,6 +90,7 @@ impl Limits {
             Some(share) if self.is_derived && !primary.is_derived => {
                 primary.max_memory.map(|_| (share / u64::from(DERIVED_PERCENT)).saturating_mul(100))
             }
+            own if own.zip(primary.overridden).is_some_and(|(own, flag)| is_nearly(own, flag)) => None,
             own => own.map(|own| own.saturating_add(own / 50)),
         };
         let is_enough = !is_lower(max_memory, primary.max_memory);

@@ -126,6 +126,20 @@ fn a_startup_that_finishes_a_promotion_keeps_the_settings_too() {
 }
 
 #[test]
+fn a_replica_with_the_flags_of_its_primary_follows_a_live_raise() {
+    let flags = [RAW, "--max-memory=1MiB"];
+    let primary = Node::start(&flags);
+    let mut replica = primary.start_replica(&flags);
+    replica.kill();
+    assert_eq!(primary.say("CONFIG SET maxmemory 64mb"), "+OK");
+    for (name, count) in [("a", ":96"), ("b", ":192")] {
+        assert_eq!(fill(&primary, name, 24), None);
+        replica.restart();
+        eventually(|| replica.say("DBSIZE") == count && has(&replica, 64 * MIB, "s3fifo"));
+    }
+}
+
+#[test]
 fn a_restored_backup_has_the_settings_of_its_server() {
     let original = Node::start(&[RAW, "--max-memory=4MiB", "--eviction=noeviction"]);
     assert_eq!(fill(&original, "key", 2), None);
