@@ -59,8 +59,9 @@ pub(super) struct ExportFlags {
     /// In a cluster, copy only the keys of the node's own replica set
     #[arg(long)]
     one_set: bool,
-    /// Exit with 0 despite these omissions, separated by commas: function libraries, and a scan in place of one moment
-    #[arg(long, value_name = "OMISSIONS", value_delimiter = ',', value_parser = one_of(&[Omission::Functions, Omission::Scan]))]
+    /// Exit with 0 despite these omissions, separated by commas: function libraries, the content types of an old emberkeep,
+    /// and a scan in place of one moment
+    #[arg(long, value_name = "OMISSIONS", value_delimiter = ',', value_parser = one_of(&[Omission::Functions, Omission::ContentTypes, Omission::Scan]))]
     allow: Vec<Omission>,
 }
 

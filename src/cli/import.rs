@@ -88,7 +88,7 @@ pub(super) struct ImportFlags {
     #[arg(long)]
     overwrite: bool,
     /// Exit with 0 despite these omissions, separated by commas: existing keys that differ, keys of types that emberkeep
-    /// lacks, function libraries, and the protections of BLESS
+    /// lacks, function libraries, the protections of BLESS, and the content types of an old emberkeep
     #[arg(long, value_name = "OMISSIONS", value_delimiter = ',', value_parser = one_of(&OMISSIONS))]
     allow: Vec<Omission>,
     /// Maximum number of keys per second [default: no limit]
@@ -126,8 +126,13 @@ pub(super) struct ImportFlags {
 }
 
 /// The omissions that an import can have.
-const OMISSIONS: [Omission; 4] =
-    [Omission::Differences, Omission::Types, Omission::Functions, Omission::Protections];
+const OMISSIONS: [Omission; 5] = [
+    Omission::Differences,
+    Omission::Types,
+    Omission::Functions,
+    Omission::Protections,
+    Omission::ContentTypes,
+];
 
 /// Parses the name of one of these omissions.
 pub(super) fn one_of(kinds: &'static [Omission]) -> impl TypedValueParser<Value = Omission> {

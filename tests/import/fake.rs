@@ -46,6 +46,8 @@ pub struct Inner {
     pub refuses_time: bool,
     /// `BLESS` protects this key.
     pub protected: Option<Vec<u8>>,
+    /// It denies each command that `COMMAND INFO` asks about.
+    pub is_old: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,6 +198,7 @@ impl Session {
                 scan(inner.dbs.entry(self.db).or_default(), &text[1..], repeats)
             }
             "SET" => self.set(inner, words, text),
+            "COMMAND" if inner.is_old => array(&[b"$-1\r\n".to_vec()]),
             "SSCAN" => array(&[bulk(b"0"), array(&[bulk(&self.item(inner, &words[1]).unwrap().value)])]),
             "SPEXPIRETIME" => {
                 array(&[integer(self.item(inner, &words[1]).unwrap().expires.map_or(-1, u64::cast_signed))])

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use crate::support::{Cluster, Node, Site, wire::ValueExt};
+use super::Place;
+use crate::support::{Cluster, Node, Run, Site, wire::ValueExt};
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('f', function() return 7 end)";
 
@@ -109,7 +110,23 @@ fn content_types_are_copied_by_either_format_and_from_a_server() {
         assert!(target.connect().say("TTL logo").int() > 0);
         target.connect().say("FLUSHALL");
     }
-    assert!(target.connect().say("SET k v MEDIATYPE bäd").is_error());
+    for wrong in ["bäd", "application/vnd.emberkeep.list+json"] {
+        assert!(target.connect().run(&["SET", "k", "v", "MEDIATYPE", wrong]).is_error(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_release_without_content_types_is_named_on_either_side() {
+    let place = Place::filled();
+    place.source.lock().server_name = Some("emberkeep");
+    place.source.lock().is_old = true;
+    let export = place.site.run(&format!("export all.rdb --allow scan --from {}", place.source.url()));
+    for run in [export, place.import(&[])] {
+        run.is(1, &["1200 keys", "release 0.3.0", "--allow content-types"]);
+    }
+    place.target.lock().refuses = Some((b"k".into(), "ERR syntax error".into()));
+    fs::write(place.site.path("typed"), r#"{"key":"k","value":"v","content_type":"a/b"}"#).unwrap();
+    Run::of(&mut place.command("typed")).is(1, &["refused        1", "upgrade the target"]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::{
     options::Words,
 };
 use crate::{
-    node::{Condition, Entry},
+    node::{Condition, Entry, store::page::check_media_type},
     resp::{
         fail::{Done, Fail},
         long_values::{DueStrings, UNCOPIED_MIN, write_string},
@@ -154,6 +154,7 @@ impl<'a> SetOptions<'a> {
                     None if is(w, "MEDIATYPE") => {
                         options.content_type =
                             Some(str::from_utf8(words.value()?).map_err(|_| Fail::SYNTAX)?);
+                        check_media_type(options.content_type)?;
                     }
                     _ => return Err(Fail::SYNTAX),
                 },

@@ -263,6 +263,9 @@ impl Export {
         self.nodes.learn_at(&mut visit)?;
         let visible = visit.source.visible_slots()?;
         let skewed = visit.source.clock_doubt()?;
+        if let Some(why) = visit.source.hidden_content_types()? {
+            self.omissions.note(Omission::ContentTypes, why);
+        }
         // Libraries belong to no database.
         if self.seed.db.is_none() {
             self.read_libraries(&mut visit.source)?;

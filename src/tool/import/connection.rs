@@ -203,10 +203,14 @@ impl Connection {
         if let Some(known) = self.may_have_timed_members {
             return Ok(known);
         }
-        let reply = self.call(&[b"COMMAND", b"INFO", b"SPEXPIRETIME"])?;
-        let lacks =
-            matches!(&reply, Reply::Array(rows) if matches!(rows[..], [Reply::Nil | Reply::NilArray]));
+        let lacks = self.lacks("SPEXPIRETIME")?;
         Ok(*self.may_have_timed_members.insert(!lacks))
+    }
+
+    /// Whether the server says that it does not have this command.
+    pub(super) fn lacks(&mut self, command: &str) -> Result<bool, Trouble> {
+        let reply = self.call(&[b"COMMAND", b"INFO", command.as_bytes()])?;
+        Ok(matches!(&reply, Reply::Array(rows) if matches!(rows[..], [Reply::Nil | Reply::NilArray])))
     }
 
     /// The primaries of its cluster.

@@ -171,6 +171,9 @@ impl<'o> Copy<'o> {
             self.was_connected = true;
             self.begin(&visit.about, evicted);
             self.copy_libraries(&mut target, libraries)?;
+            if let Some(why) = visit.source.hidden_content_types()? {
+                self.state.omissions.note(Omission::ContentTypes, why);
+            }
             if visit.is_one_of_many {
                 self.progress.stage("copying", self.state.counts.keys(), None);
             }

@@ -10,12 +10,13 @@ const OTHERS: &str = "and others";
 
 /// A kind of omission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Omission {
     Differences,
     Types,
     Functions,
     Protections,
+    ContentTypes,
     Scan,
 }
 
@@ -27,6 +28,7 @@ impl Omission {
             Omission::Types => "types",
             Omission::Functions => "functions",
             Omission::Protections => "protections",
+            Omission::ContentTypes => "content-types",
             Omission::Scan => "scan",
         }
     }
@@ -38,6 +40,7 @@ impl Omission {
             }
             Omission::Types => "keys of types that cannot be stored were skipped",
             Omission::Functions => "function libraries were not copied",
+            Omission::ContentTypes => "the content types of values were not copied",
             Omission::Protections => {
                 "keys were copied without the protection of BLESS, which --never-evict of the target can replace"
             }

@@ -238,6 +238,13 @@ impl Source {
         Ok(())
     }
 
+    /// Why the content types of its strings are unknown, if [`about`](Self::about) has found an Emberkeep that is too old.
+    pub fn hidden_content_types(&mut self) -> Result<Option<String>, Trouble> {
+        let is_old = self.has_content_types && self.connection.lacks("OBJECT|MEDIATYPE")?;
+        Ok(is_old
+            .then(|| format!("{} runs release 0.3.0 or older, so upgrade it first", self.connection.name)))
+    }
+
     /// Whether `BLESS` of Redis 8.12 protects any of its keys from eviction.
     pub fn has_protected_keys(&mut self) -> Result<bool, Trouble> {
         Ok(number(&self.connection.text("INFO", "stats")?, "blessed_keys") > 0)

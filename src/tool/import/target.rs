@@ -37,6 +37,9 @@ const REDIRECTED_PAUSE: Duration = Duration::from_millis(50);
 /// Why a key cannot be routed.
 pub(super) const NO_OWNER: &str = "no node has the slot of a key";
 
+/// Why a target refuses a string with a content type.
+const TOO_OLD: &str = "release 0.3.0 or older cannot import its content type, so upgrade the target";
+
 /// This number of probes is enough to meet several sets of a cluster.
 const PROBES: usize = 8;
 
@@ -308,6 +311,11 @@ impl Target {
                         }
                         // A later value of the same key must stay the last one.
                         _ if overwrite && redirected.contains(entries[at].key) => {}
+                        Reply::Error(text)
+                            if text == "ERR syntax error" && entries[at].content_type.is_some() =>
+                        {
+                            results[at] = Some(Stored::Refused(TOO_OLD.to_owned()));
+                        }
                         reply => results[at] = Some(node.stored(reply)?),
                     }
                 }

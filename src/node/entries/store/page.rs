@@ -187,7 +187,7 @@ pub(super) fn is_page(value: &[u8]) -> bool {
 }
 
 /// Refuses a string with the media type of a collection: readers would take it for one.
-pub(super) fn check_media_type(content_type: Option<&str>) -> Result<()> {
+pub(crate) fn check_media_type(content_type: Option<&str>) -> Result<()> {
     let Some(essence) = content_type.and_then(|text| text.split(';').next()) else { return Ok(()) };
     if DataType::ALL.iter().any(|of| of.media_type().eq_ignore_ascii_case(essence.trim())) {
         return Err(Error::invalid(format!(
