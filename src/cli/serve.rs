@@ -250,6 +250,9 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(config.autoscale.clone()));
     node.access().configure_users(users, peers::is_secret(key.as_ref()))?;
+    if key.is_some() && !peers::is_secret(key.as_ref()) {
+        node.access().note_public_peer_key();
+    }
     // The data may require keys too.
     peers::refuse_public_key(key.as_ref(), node.access().requires_key())?;
     if member.is_none() && node.access().stores_users() {

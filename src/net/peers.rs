@@ -39,7 +39,6 @@ pub(crate) fn is_public(key: &PeerKey) -> bool {
 #[derive(Debug)]
 pub struct Peers {
     key: Option<PeerKey>,
-    has_public_key: bool,
     /// Signs nonces, so that the server stores none before a peer answers it.
     own_key: PeerKey,
     started: Instant,
@@ -75,13 +74,7 @@ impl Peers {
     /// `key` is the one that all peers have.
     pub fn new(key: Option<PeerKey>) -> Peers {
         let own_key = PeerKey::new(peer::nonce().as_bytes()).expect("a nonce is long enough for a key");
-        let has_public_key = key.as_ref().is_some_and(is_public);
-        Peers { key, has_public_key, own_key, started: Instant::now(), used: Mutex::default() }
-    }
-
-    /// Whether anyone can prove to be a peer.
-    pub(crate) fn has_public_key(&self) -> bool {
-        self.has_public_key
+        Peers { key, own_key, started: Instant::now(), used: Mutex::default() }
     }
 
     /// Judges a request by its `Authorization` and its source address.

@@ -2,6 +2,10 @@
 
 use std::fs;
 
+use emberkeep::replication::peer::Peer;
+use emberkeep_client::PeerKey;
+use tokio::io::AsyncReadExt;
+
 use crate::support::{
     Book, Cluster, Node, Run, Security, Site, Writer,
     endpoint::{ALL, QUORUM},
@@ -48,6 +52,23 @@ fn the_peer_key_of_compose_stops_working_when_a_password_is_set() {
     assert_eq!(node.say("CONFIG SET requirepass pw"), "+OK");
     let refused = backup("closed").unwrap_err();
     assert!(refused.contains(IS_PUBLIC), "{refused}");
+}
+
+#[tokio::test]
+async fn a_reader_with_the_peer_key_of_compose_gets_no_write_after_the_first_password() {
+    let mut node =
+        Node::new(&["--insecure-no-auth"]).with_variables(&[("EMBERKEEP_PEER_KEY", key_of_compose())]);
+    node.serve();
+    let peer = Peer::new(node.url().parse().unwrap(), PeerKey::new(key_of_compose().as_bytes()).ok());
+    let mut log = peer.log(Default::default(), None).await.unwrap();
+    let mut redis = node.connect();
+    for line in ["CONFIG SET requirepass pw", "AUTH pw", "SET key confidential"] {
+        assert_eq!(redis.say(line).to_string(), "+OK");
+    }
+    let mut received = Vec::new();
+    while log.read_buf(&mut received).await.is_ok_and(|len| len > 0) {
+        assert!(!String::from_utf8_lossy(&received).contains("confidential"));
+    }
 }
 
 /// The password would cut the members off from each other.

@@ -77,7 +77,7 @@ fn check(
     let changes_state = policy.kind.changes_state() || !request.method().is_safe() && peer.is_none();
     headers::check_message(request.version(), map)?;
     match peer {
-        Some(Verdict::Proven(_)) if app.edge.peers.has_public_key() && node.access().requires_key() => {
+        Some(Verdict::Proven(_)) if node.access().refuses_peers() => {
             return Err(Error::new(Code::NoPeer, PUBLIC_KEY_REFUSED));
         }
         // No web page has the peer key, and nodes may connect by any host name. So the checks below are not needed.

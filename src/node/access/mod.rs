@@ -122,6 +122,8 @@ pub(crate) struct Access {
     unstored: Mutex<String>,
     forward: OnceLock<Weak<dyn ForwardUsers>>,
     has_peer_key: AtomicBool,
+    /// The peer key is no secret.
+    has_public_peer_key: AtomicBool,
     /// The record of the settings is not written until the data has users.
     lacks_record: AtomicBool,
     /// Protected mode: clients on other machines need a password or a key.
@@ -175,6 +177,7 @@ impl Access {
             unstored: Mutex::default(),
             forward: OnceLock::new(),
             has_peer_key: AtomicBool::new(false),
+            has_public_peer_key: AtomicBool::new(false),
             lacks_record: AtomicBool::new(false),
             is_local_only: AtomicBool::new(false),
             limits_rate: AtomicBool::new(false),
@@ -365,11 +368,29 @@ impl Access {
 
     /// As [`check_pass`](Self::check_pass), after a read of the log. A replica has a revocation in its log before it applies it.
     pub async fn check_log_reader(&self, pass: Option<&Pass>) -> Result<()> {
-        let Some(pass) = pass else { return Ok(()) };
+        if pass.is_none() && !self.has_public_peer_key.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         while self.storage.engine.is_config_arriving() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        self.check_pass(pass)
+        match pass {
+            Some(pass) => self.check_pass(pass),
+            None if self.refuses_peers() => {
+                Err(Error::new(Code::NoPeer, "this server now requires a secret peer key"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Notes that the peer key is no secret.
+    pub fn note_public_peer_key(&self) {
+        self.has_public_peer_key.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the peer key would let anyone bypass the keys of clients.
+    pub fn refuses_peers(&self) -> bool {
+        self.has_public_peer_key.load(Ordering::Relaxed) && self.requires_key()
     }
 
     /// Limits the requests per second of each key, and of each address without a key.

@@ -88,6 +88,9 @@ pub(crate) async fn serve(node: Arc<Node>, io: impl AsyncWrite, wanted: Wanted) 
             write(out, next, LOST, [&[], &[]]).await?;
             continue;
         };
+        if node.access().refuses_peers() {
+            break;
+        }
         for (message, is_own) in &batch {
             next += 1;
             // After an error the write that the message follows may be lost.
