@@ -176,8 +176,7 @@ impl CrashTestFlags {
     fn evicts(&self) -> bool {
         let keys = u64::from(self.keys);
         let below = |limit: Option<Limit>, need: u64| limit.and_then(|l| l.0).is_some_and(|max| max < need);
-        let memory = self.max_bytes();
-        below(self.limits.max_items, keys) || below(memory, keys * ENTRY_BYTES_MAX)
+        below(self.limits.max_items, keys) || below(self.max_bytes(), keys * ENTRY_BYTES_MAX)
     }
 }
 
@@ -303,7 +302,8 @@ mod tests {
             (&["--max-items=32"], false),
             (&["--max-memory=1MiB"], true),
             (&["--max-memory=none"], false),
-            (&["--keys=5000"], true),
+            (&["--keys=5000", "--max-memory=1GiB"], true),
+            (&["--keys=5000"], false),
             (&[], false),
         ] {
             assert_eq!(flags(argv).evicts(), evicts, "{argv:?}");

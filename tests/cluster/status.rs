@@ -51,6 +51,8 @@ fn a_dead_member_and_a_lost_majority_show_everywhere() {
     );
     let mut watcher = connect(set[last].http).unwrap();
     watcher.send(b"GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    // Without a primary, the stream would not begin.
+    watcher.receive().unwrap();
 
     set[primary].kill();
     eventually(|| !set[last].is_ready());

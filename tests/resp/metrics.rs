@@ -103,7 +103,7 @@ fn known_requests_are_counted_and_every_form_says_the_same() {
     for (metric, of_stats, of_info) in [
         ("emberkeep_keyspace_hits_total", "hits", "keyspace_hits"),
         ("emberkeep_keyspace_misses_total", "misses", "keyspace_misses"),
-        ("emberkeep_evictions_total{policy=\"s3fifo\",reason=\"items\"}", "evictions", "evicted_keys"),
+        ("emberkeep_evictions_total{policy=\"noeviction\",reason=\"items\"}", "evictions", "evicted_keys"),
     ] {
         let count = value(&text, metric);
         assert_eq!(

@@ -29,8 +29,12 @@ fn settings(argv: &[&str]) -> Result<ServerSettings> {
 
 #[test]
 fn no_flags_mean_the_defaults() {
-    assert_eq!(settings(&[]).unwrap(), ServerSettings::default());
-    assert_eq!(settings(&["serve"]).unwrap(), ServerSettings::default());
+    let mut store =
+        ServerSettings { memory_percent: Some(60), has_derived_limit: true, ..ServerSettings::default() };
+    store.engine.max_bytes = crate::system::allowed_memory().map(|allowed| allowed.bytes / 100 * 60);
+    store.engine.eviction = Eviction::NoEviction;
+    assert_eq!(settings(&[]).unwrap(), store);
+    assert_eq!(settings(&["serve"]).unwrap(), store);
 }
 
 #[test]
