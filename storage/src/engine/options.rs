@@ -148,7 +148,8 @@ impl OpenOptions {
                         components,
                         purpose,
                         self.tier.as_ref(),
-                        (never_evict, limits_of),
+                        never_evict,
+                        limits_of,
                         progress,
                     )
                 };
@@ -237,7 +238,8 @@ impl OpenOptions {
             components,
             purpose,
             self.tier.as_ref(),
-            (&never_evict, &limits_of),
+            &never_evict,
+            &limits_of,
             progress,
         )?;
         self.check_fit(&core)?;

@@ -90,7 +90,8 @@ pub(crate) fn open(
     components: Components,
     purpose: Purpose,
     tier: Option<&TierSettings>,
-    (never_evict, limits_of): (&dyn Fn(&[u8]) -> Prefixes, LimitsOf<'_>),
+    never_evict: &dyn Fn(&[u8]) -> Prefixes,
+    limits_of: LimitsOf<'_>,
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
     let Purpose { role, of, is_archive, is_member } = purpose;
