@@ -5,15 +5,9 @@
 //! whether that header is Valkey's.
 #![no_main]
 
-use std::alloc::System;
-
-use cap::Cap;
 use emberkeep::rdb::{Entry, Reader, Value, Writer, checksum::crc64};
+use emberkeep_fuzz::MEMORY;
 use libfuzzer_sys::fuzz_target;
-
-/// Counts what is allocated.
-#[global_allocator]
-static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
 
 /// Allocated bytes for each received byte, at most: LZF makes 264 bytes of three, in a buffer that doubles as it grows.
 const COST_MAX: usize = 1000;

@@ -4,15 +4,9 @@
 //! First byte: the number of bytes that follow and say where to cut. The rest comes from the wire.
 #![no_main]
 
-use std::alloc::System;
-
-use cap::Cap;
 use emberkeep_client::resp::Decoder;
+use emberkeep_fuzz::MEMORY;
 use libfuzzer_sys::fuzz_target;
-
-/// Counts what is allocated.
-#[global_allocator]
-static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
 
 /// Allocated bytes for each received byte, at most: each collection begins with room for four elements.
 const COST_MAX: usize = 100;

@@ -5,15 +5,9 @@
 //! to cut. The rest comes from the wire.
 #![no_main]
 
-use std::alloc::System;
-
-use cap::Cap;
 use emberkeep::resp::request::{Broken, Parser};
+use emberkeep_fuzz::MEMORY;
 use libfuzzer_sys::fuzz_target;
-
-/// Counts what is allocated.
-#[global_allocator]
-static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
 
 /// Allocated bytes for each received byte, at most: a one-letter word and a space become a range of 16 bytes, in a list that
 /// has doubled before.

@@ -8,6 +8,9 @@ pub mod replies;
 #[cfg(feature = "server")]
 pub mod server;
 
+use std::alloc::System;
+
+use cap::Cap;
 use emberkeep_storage::{
     UnixMillis,
     inner::format::{
@@ -17,6 +20,10 @@ use emberkeep_storage::{
         segment::SegmentHeader,
     },
 };
+
+/// Counts what is allocated.
+#[global_allocator]
+pub static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
 
 /// The salt of all generated data.
 pub const SALT: Salt = Salt(0x5eed);
