@@ -1,11 +1,23 @@
 # shellcheck shell=bash
 # Runs the steps of .ci/run and .ci/deep. A step is a function `step_NAME`, and runs in a process of its own.
 #
+# A plan is a queue with one step on each line: its name, its load, and the earlier steps that must end first. The load is one of:
+#
+#   60     the percentage of a core that the step needs; together the steps get CI_CORES cores
+#   all    every core
+#   nice   no share: the step runs at a low priority, beside any other
+#
+# Steps start in their order, but one that waits for a prerequisite lets later ones pass. At a line "wait", all earlier steps
+# must end before a later one starts.
+#
 # A step that cannot run prints "skipped: WHY". That fails it if CI is set, unless MAY_SKIP lists it. The summary repeats
 # such lines, and those that begin with "notice: ".
 
 # The directory of recorded passes. Empty unless the script has called `resume_from`.
 passes=
+
+# Not the cores of the machine: steps that depend on real time also share its disk.
+capacity=$((${CI_CORES:-2} * 100))
 
 in_ci() { [[ -n ${CI:-} && $CI != false && $CI != 0 ]]; }
 
@@ -48,11 +60,12 @@ report() {
   } 9>"$logs/lock"
 }
 
-# run_step <[nice:]step>. With the prefix, the step gets little more than the CPU time that the others leave.
+# run_step <step> <load>
 run_step() {
-  local name=${1#nice:} begun=$SECONDS result=passed code=0 niceness=0 state
+  local name=$1 begun=$SECONDS result=passed code=0 niceness=0 limit=$step_seconds_max state
   local log=$logs/$name.log seed=${EMBERKEEP_SEED:-}
-  if [ "$name" != "$1" ]; then niceness=15; fi
+  # Other steps can keep it from the CPU for all their time.
+  if [ "$2" = nice ]; then niceness=15 limit=$((3 * limit)); fi
   if [ -n "$passes" ]; then
     state=$(current_state)
     if [ -f "$passes/$name/$state" ]; then
@@ -64,9 +77,9 @@ run_step() {
     echo "notice: to repeat it: EMBERKEEP_SEED=$seed $script $name" | tee "$log"
   fi
   EMBERKEEP_SEED=${seed:-1} \
-    timeout --kill-after 10 "$step_seconds_max" nice -n "$niceness" bash "$script" --step "$name" >>"$log" 2>&1 </dev/null &
+    timeout --kill-after 10 "$limit" nice -n "$niceness" bash "$script" --step "$name" >>"$log" 2>&1 </dev/null &
   wait $! || code=$?
-  if [ "$code" = 124 ]; then echo "no end after $step_seconds_max s" >>"$log"; fi
+  if [ "$code" = 124 ]; then echo "no end after $limit s" >>"$log"; fi
   if [ "$code" != 0 ]; then
     result=FAILED
   elif grep -aq '^skipped: ' "$log"; then
@@ -88,21 +101,60 @@ stop_jobs() {
   exit 130
 }
 
-# run_stage "a b | c": runs a and then b, and c beside them.
-run_stage() {
-  local lanes lane name pid pids=()
-  IFS='|' read -ra lanes <<<"$1"
-  for lane in "${lanes[@]}"; do
+count() { grep -c " s  $1" "$logs/summary" || true; }
+
+# Starts the steps of `queue` that may run now, and moves them to `running`.
+start_steps() {
+  local place name load after earlier need waiting=
+  for place in "${!queue[@]}"; do
+    read -r name load after <<<"${queue[place]}"
+    if [ "$name" = wait ]; then
+      if [ "${#running[@]}" != 0 ]; then return; fi
+      unset 'queue[place]'
+      continue
+    fi
+    for earlier in $after; do
+      if has "${!running[*]} $waiting" "$earlier"; then
+        waiting+=" $name"
+        continue 2
+      fi
+    done
+    case $load in
+      nice) need=0 ;;
+      all) need=$capacity ;;
+      *) need=$((load < capacity ? load : capacity)) ;;
+    esac
+    # Smaller steps must not pass, or this one might never fit.
+    if ((used + need > capacity)); then return; fi
     (
       trap stop_jobs TERM
-      for name in $lane; do run_step "$name"; done
+      run_step "$name" "$load"
     ) &
-    pids+=($!)
+    running[$name]="$! $need"
+    used=$((used + need))
+    unset 'queue[place]'
   done
-  for pid in "${pids[@]}"; do wait "$pid"; done
 }
 
-count() { grep -c " s  $1" "$logs/summary" || true; }
+# run_queue <plan> <"stop" to start no step after a failure>
+run_queue() {
+  local -A running=()
+  local queue name pid need used=0
+  mapfile -t queue < <(grep . <<<"$1")
+  start_steps
+  while [ "${#running[@]}" != 0 ]; do
+    # Not `wait -n`, which can miss a job that has ended before the call.
+    sleep 0.1
+    for name in "${!running[@]}"; do
+      read -r pid need <<<"${running[$name]}"
+      if kill -0 "$pid" 2>/dev/null; then continue; fi
+      wait "$pid"
+      unset 'running[$name]'
+      used=$((used - need))
+      if [[ $2 != stop || $(count FAILED) == 0 ]]; then start_steps; fi
+    done
+  done
+}
 
 # Failures come last, so that a truncated record still has their seeds.
 summarise() {
@@ -120,18 +172,31 @@ summarise() {
 }
 
 # steps_of <plan>
-steps_of() { sed -E 's/[|]|nice://g' <<<"$1" | xargs; }
+steps_of() { awk '$1 != "wait" { print $1 }' <<<"$1" | xargs; }
 
-# without <plan> <steps>: prints the plan without these steps.
-without() { sed -E "s/(nice:)?\\b(${2// /|})\\b//g" <<<"$1"; }
+# check_plan <plan>: a misspelt prerequisite would otherwise count as ended.
+check_plan() {
+  awk 'NF && $0 != "wait" {
+    if ($2 !~ /^([0-9]+|all|nice)$/) { print $1 " has no load"; exit 2 }
+    for (at = 3; at <= NF; at++) if (!($at in seen)) { print $1 " needs " $at ", which is no earlier step"; exit 2 }
+    seen[$1]
+  }' <<<"$1" >&2
+}
 
-# only <plan> <steps>: prints the plan with only these steps, in their stages and lanes.
-only() { without "$1" "$(steps_of "$(without "$1" "$2")")"; }
+# without <plan> <steps>: prints the plan without these steps, also as prerequisites.
+without() { sed -E "/^(${2// /|}) /d; s/ (${2// /|})\\b//g" <<<"$1"; }
 
-# main <script> <seconds that a step may take> <directory for logs> <stages, one per line> [--help | --list | --fresh] [step…]
+# only <plan> <steps>: prints the plan with only these steps.
+only() {
+  local others
+  others=$(steps_of "$(without "$1" "$2")")
+  without "$1" "${others:-none}"
+}
+
+# main <script> <seconds that a step may take> <directory for logs> <plan> [--help | --list | --fresh] [step…]
 main() {
   script=$1 step_seconds_max=$2 logs=$3
-  local plan=$4 stages stage name known fresh=
+  local plan=$4 name known fresh='' on_failure=stop
   shift 4
   if [ "${1:-}" = --step ]; then
     # The share of a core shows which steps can run beside each other.
@@ -143,6 +208,7 @@ main() {
     fresh=1
     shift
   fi
+  check_plan "$plan"
   known=$(steps_of "$plan")
   if [ "${1:-}" = --list ]; then
     echo "$known"
@@ -162,16 +228,15 @@ main() {
     local chosen=${*:-$known}
     for name in $chosen; do rm -rf "${passes:?}/$name"; done
   fi
-  mapfile -t stages <<<"${*:-$plan}"
+  # Named steps run one by one, in the given order.
+  if [ "$#" != 0 ]; then plan=$(printf '%s all\n' "$@"); fi
+  if [[ $# != 0 || -n $passes ]]; then on_failure='continue'; fi
   mkdir -p "$logs"
   logs=$(mktemp -d "$logs/$(date +%F-%H%M)-XXX")
   : >"$logs/summary"
   echo "Each step prints its output when it ends. Until then: $logs/STEP.log"
   trap stop_jobs INT TERM
-  for stage in "${stages[@]}"; do
-    run_stage "$stage"
-    if [[ -z $passes && $(count FAILED) != 0 ]]; then break; fi
-  done
+  run_queue "$plan" "$on_failure"
   summarise
   [ "$(count FAILED)" = 0 ]
 }

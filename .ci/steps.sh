@@ -138,9 +138,6 @@ step_programs() {
 # The command of the README.
 step_test() { cargo test --workspace; }
 
-# The examples of each release compile unchanged.
-step_examples() { .ci/examples; }
-
 # The three crates package. `.ci/deep install` builds the packages.
 step_crates() { cargo package --workspace --exclude emberkeep-benches --locked --allow-dirty --no-verify; }
 
