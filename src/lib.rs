@@ -15,14 +15,12 @@
 //! * `replies`: the replies that the server writes and the tools read
 //! * `sync`: locks without poisoning; `memory`: keeps the process within its memory
 //!
-//! [`tool`] is not part of the server: it examines a server, or its data, from outside. `compat` keeps the names of
-//! earlier releases.
+//! [`tool`] is not part of the server: it examines a server, or its data, from outside.
 //!
 //! Not here: how bytes reach a disk and come back. That is the engine's task.
 
 pub mod cli;
 pub mod cluster;
-mod compat;
 pub mod config;
 pub mod http;
 mod memory;
@@ -44,6 +42,3 @@ pub mod system;
 #[cfg(test)]
 mod tests;
 pub mod tool;
-
-// The names of earlier releases.
-pub use self::{replica_set as set, replication as repl};

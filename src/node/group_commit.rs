@@ -268,7 +268,7 @@ mod tests {
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
     use super::*;
-    use crate::node::{Condition, Key};
+    use crate::node::{Key, transaction::Write};
 
     /// Connections of one thread, on a log without a committer.
     struct Thread {
@@ -285,9 +285,9 @@ mod tests {
 
         /// Writes a key, and returns the barrier for its reply.
         fn write(&self, key: &str) -> AckBarrier {
-            let mut tx = self.node.tx();
-            tx.put_only(Key::from(key), b"v", None, Condition::Always).unwrap();
-            tx.abandon()
+            let mut barrier = AckBarrier::default();
+            self.node.put_now(Key::from(key), Write::new(b"v"), None, &mut barrier).unwrap();
+            barrier
         }
 
         /// How many connections that wait for these barriers are answered without a committer.
@@ -317,9 +317,9 @@ mod tests {
 
         /// A read that waits for nothing.
         fn read(&self) {
-            let mut tx = self.node.tx();
-            tx.get_only(Key::from("absent")).unwrap();
-            assert_eq!(self.answered(vec![tx.abandon()]), 1);
+            let mut barrier = AckBarrier::default();
+            self.node.look_up(Key::from("absent"), true, &mut barrier);
+            assert_eq!(self.answered(vec![barrier]), 1);
         }
     }
 

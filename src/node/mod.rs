@@ -124,7 +124,6 @@ pub use self::{
     time::{date, expiry},
     topology::{cluster, greeting::Greeting, role},
 };
-pub use crate::compat::node::*;
 
 /// Databases that clients of Redis can select: the engine's namespaces from 0 on. HTTP uses the first.
 pub const DATABASES: u16 = 16;

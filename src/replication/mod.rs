@@ -37,6 +37,3 @@ pub mod source;
 pub(crate) mod sources;
 pub(crate) mod status;
 pub(crate) mod witness;
-
-/// The earlier name of [`failover`].
-pub use self::failover as succession;

@@ -60,4 +60,3 @@ pub use self::{
     conn::{serve, serve_loading},
     wire::request,
 };
-pub use crate::compat::resp::*;

@@ -9,7 +9,6 @@
 //! block on it. Imports point down:
 //!
 //! ```text
-//! compat                                names of earlier releases
 //! engine  offline                       the public handle; tools for a directory at rest
 //! ledger                                what a member of a replica set keeps besides its data
 //! wal  snapshot  manifest  lock | index  evict   the two halves do not know each other
@@ -24,7 +23,6 @@ mod agreement;
 pub mod allocator;
 pub mod clock;
 mod collection;
-mod compat;
 pub mod compress;
 pub mod engine;
 pub mod error;

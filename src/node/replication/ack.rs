@@ -133,7 +133,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::node::{Condition, Key, Node, Opening};
+    use crate::node::{Key, Node, Opening};
 
     /// Snapshots wait while this lock is held.
     #[derive(Debug)]
@@ -180,9 +180,9 @@ mod tests {
     fn a_wait_for_a_quorum_is_counted_until_it_ends() {
         let node = Node::simulated();
         node.replication().leader_lease().allow_one();
-        let (waits, mut tx) = (node.replication().leader_lease().quorum_waits(), node.tx());
-        tx.put_only(Key::from("key"), b"v", None, Condition::Always).unwrap();
-        let mut waiting = Box::pin(node.wait_for(tx.abandon()));
+        let (waits, mut barrier) = (node.replication().leader_lease().quorum_waits(), AckBarrier::default());
+        node.put_now(Key::from("key"), Write::new(b"v"), None, &mut barrier).unwrap();
+        let mut waiting = Box::pin(node.wait_for(barrier));
         assert!((&mut waiting).now_or_never().is_none());
         assert_eq!(*waits.borrow(), 1);
         drop(waiting);

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use emberkeep_storage::{Expiry as EngineExpiry, UnixMillis, limits::DEADLINE_MAX};
 
-pub use crate::compat::expiry::*;
 use crate::node::error::{Code, Error, Result};
 
 const NO_DEADLINE: &str = "expires_at must be a future instant in milliseconds since 1970";

@@ -95,9 +95,6 @@ pub struct ClusterState {
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }
 
-// The name in earlier releases.
-pub use self::ClusterState as Known;
-
 /// A copy that stays away from other nodes.
 #[derive(Debug)]
 struct Detached {
@@ -136,9 +133,6 @@ pub struct ClusterMetadata {
     #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
     pub(crate) takeovers: Takeovers,
 }
-
-// The name in earlier releases.
-pub use self::ClusterMetadata as Common;
 
 impl ClusterMetadata {
     pub(super) fn of(

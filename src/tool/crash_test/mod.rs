@@ -51,7 +51,6 @@ pub use self::{
     rounds::run,
     verdict::{Counts, SetCounts, Verdict},
 };
-pub use crate::compat::crash_test::*;
 use crate::node::Fsync;
 
 /// What to test, and how long.

@@ -74,7 +74,6 @@ use self::{
     origin::Origin, state::State,
 };
 pub use self::{report::Report, state::Counts};
-pub use crate::compat::import::*;
 use crate::node::error::{Code, Error, Result};
 
 /// The first pause after a connection was lost; each further one is twice as long.

@@ -33,52 +33,8 @@ impl Engine {
     /// newer version or of another program; `Corrupt` if durable data is damaged; `Io` or `DiskFull`.
     /// Whatever the error, nothing that was in the directory is lost.
     pub fn open(settings: Settings, components: Components) -> Result<Engine> {
-        Self::open_with(settings, components, &|_| {})
-    }
-
-    /// As [`open`](Self::open), and reports the progress of recovery.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
-    pub fn open_with(
-        settings: Settings,
-        components: Components,
-        progress: &dyn Fn(Progress),
-    ) -> Result<Engine> {
-        Self::open_revised(settings, components, progress, &|_, _| {})
-    }
-
-    /// As [`open_with`](Self::open_with), and lets the configuration of the data set change the limits and the eviction policy before
-    /// anything is evicted. `revise` gets the configuration of the snapshot, and then the last one. If the data did not fit the first
-    /// result and the second differs, the data is loaded again.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
-    pub fn open_revised(
-        settings: Settings,
-        components: Components,
-        progress: &dyn Fn(Progress),
-        revise: &dyn Fn(&[u8], &mut Settings),
-    ) -> Result<Engine> {
-        Self::open_scoped(settings, Scope::default(), components, progress, &|config, settings, _| {
-            revise(config, settings);
-            Duration::ZERO
-        })
-    }
-
-    /// As [`open_revised`](Self::open_revised), with the scope of eviction, which the configuration may change too. `revise`
-    /// returns how far the time of the data set is behind the system clock.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
-    pub fn open_scoped(
-        settings: Settings,
-        scope: Scope,
-        components: Components,
-        progress: &dyn Fn(Progress),
-        revise: &dyn Fn(&[u8], &mut Settings, &mut Scope) -> Duration,
-    ) -> Result<Engine> {
-        OpenOptions::default().primary(settings, scope, components, progress, revise)
+        OpenOptions::default()
+            .primary(settings, Scope::default(), components, &|_| {}, &|_, _, _| Duration::ZERO)
     }
 
     /// Opens the data directory as a replica: it serves reads, and writes, expires and evicts nothing. After a
@@ -97,20 +53,6 @@ impl Engine {
         progress: &dyn Fn(Progress),
     ) -> Result<Engine> {
         OpenOptions::default().replica(settings, components, of, progress)
-    }
-
-    /// As [`open_replica`](Self::open_replica), for a member of a replica set. Loads all data even if it exceeds the memory
-    /// limit: the set may have a higher one, and only its primary evicts.
-    ///
-    /// # Errors
-    /// As [`open_replica`](Self::open_replica).
-    pub fn open_member(
-        settings: Settings,
-        components: Components,
-        of: Option<DataSet>,
-        progress: &dyn Fn(Progress),
-    ) -> Result<Engine> {
-        OpenOptions::default().member(settings, components, of, progress)
     }
 
     /// What recovery found when the engine was opened.

@@ -112,7 +112,11 @@ impl OpenOptions {
         Ok(())
     }
 
-    /// As [`Engine::open_scoped`].
+    /// As [`Engine::open`], with a scope of eviction, and reports the progress of recovery.
+    ///
+    /// `revise` lets the configuration of the data set change the limits, the policy and the scope before anything is evicted, and
+    /// returns how far the time of the data set is behind the system clock. It gets the configuration of the snapshot, and then the
+    /// last one. If the data did not fit the first result and the second differs, the data is loaded again.
     ///
     /// # Errors
     /// As there.
@@ -194,7 +198,8 @@ impl OpenOptions {
         self.follower(settings, components, of, false, progress)
     }
 
-    /// As [`Engine::open_member`].
+    /// As [`replica`](Self::replica), for a member of a replica set. Loads all data even if it exceeds the memory limit: the set may
+    /// have a higher one, and only its primary evicts.
     ///
     /// # Errors
     /// As there.

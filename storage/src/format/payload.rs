@@ -25,7 +25,6 @@ use super::{
     op::{Key, Op, decode_key},
     reader::{Reader, put_varint},
 };
-pub use crate::compat::payload::*;
 use crate::{
     clock::UnixMillis,
     limits::CONFIG_LEN_MAX,

@@ -30,7 +30,6 @@ mod steps;
 pub(crate) mod verify;
 
 pub use self::config::{Config, Tail};
-pub use crate::compat::wal::*;
 
 use std::{
     sync::{Arc, OnceLock},

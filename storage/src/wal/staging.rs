@@ -22,7 +22,6 @@ pub(crate) use self::{
     group::{Group, Part, RUN_START_FRAME_LEN},
     wakeup::{Gather, Work},
 };
-pub use crate::compat::staging::*;
 
 use self::{
     append::Appender,

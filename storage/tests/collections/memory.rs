@@ -13,9 +13,9 @@ fn limited(max_bytes: u64) -> Settings {
 }
 
 fn open_in(lab: &Lab, settings: Settings, scope: Scope) -> Engine {
-    let engine =
-        Engine::open_scoped(settings, scope, lab.components(7), &|_| {}, &|_, _, _| Default::default())
-            .unwrap();
+    let engine = emberkeep_storage::OpenOptions::default()
+        .primary(settings, scope, lab.components(7), &|_| {}, &|_, _, _| Default::default())
+        .unwrap();
     engine.upgrade_format().unwrap();
     engine
 }
