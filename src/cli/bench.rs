@@ -16,7 +16,7 @@ use super::exit::Failed;
 use crate::{
     config::units::parse_span,
     node::error::{Code, Error},
-    tool::bench::{self, Contents, Failure, Load, Progress, Report, Subject, Target, ValueKind},
+    tool::bench::{self, Failure, Load, Progress, Report, Subject, Target, ValueKind},
 };
 
 const SPAN: Duration = Duration::from_secs(10);
@@ -154,19 +154,20 @@ impl BenchFlags {
             rate: self.rate,
             ttl: self.ttl,
             fill: self.fill,
+            values: self.values,
+            seed: self.seed,
         }
     }
 
     fn measure(&self, url: &Target, load: &Load, bar: &Bar) -> Result<Measured, Failure> {
         let show = |progress: Progress| bar.show(progress);
-        let contents = Contents { values: self.values, seed: self.seed };
         let Some(other) = &self.compare else {
             let subject = Subject::ask(url)?;
-            let tally = bench::run_with(url, load, contents, &show)?;
+            let tally = bench::run(url, load, &show)?;
             let report = Report { subject, load: load.clone(), tally };
             return Ok(Measured { text: report.text(), json: report.json(), reports: vec![report] });
         };
-        let both = bench::compare_with([url, other], load, contents, &show)?;
+        let both = bench::compare([url, other], load, &show)?;
         Ok(Measured { text: both.text(), json: both.json(), reports: both.reports.into() })
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
-    Contents, Durability, Failure, Load, Progress, Report, Subject, Tally, Target,
+    Durability, Failure, Load, Progress, Report, Subject, Tally, Target,
     report::{PERCENTILES, show_us, us},
     run::{fill, measure},
 };
@@ -23,20 +23,10 @@ pub struct Comparison {
 /// # Errors
 /// `NotComparable` if their durability differs, before any load is sent; `Unreachable` as for one server.
 pub fn compare(targets: [&Target; 2], load: &Load, show: &dyn Fn(Progress)) -> Result<Comparison, Failure> {
-    compare_with(targets, load, Contents::default(), show)
-}
-
-/// Like [`compare`], with a choice of values and seed.
-pub(crate) fn compare_with(
-    targets: [&Target; 2],
-    load: &Load,
-    contents: Contents,
-    show: &dyn Fn(Progress),
-) -> Result<Comparison, Failure> {
     let subjects = [Subject::ask(targets[0])?, Subject::ask(targets[1])?];
     same_durability(&subjects)?;
     for target in targets {
-        fill(target, load, contents.values, show)?;
+        fill(target, load, show)?;
     }
     let part = Load {
         span: load.span.map(|span| span / TURNS),
@@ -47,7 +37,7 @@ pub(crate) fn compare_with(
     for turn in 0..TURNS {
         let first = turn as usize % 2;
         for at in [first, 1 - first] {
-            tallies[at].add_after(&measure(targets[at], &part, contents, u64::from(turn), show)?);
+            tallies[at].add_after(&measure(targets[at], &part, u64::from(turn), show)?);
         }
     }
     let [one, other] = subjects;

@@ -70,6 +70,8 @@ pub(super) mod tests {
             rate: None,
             ttl: None,
             fill: false,
+            values: Default::default(),
+            seed: 0,
         }
     }
 

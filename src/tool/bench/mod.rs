@@ -51,8 +51,8 @@ pub use self::{
     subject::{Durability, Subject},
     tally::Tally,
     target::{Protocol, Target},
+    values::ValueKind,
 };
-pub(crate) use self::{compare::compare_with, run::run_with, values::ValueKind};
 
 /// The requests, the connections that send them, and for how long.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,7 +72,7 @@ pub struct Load {
     /// The exponent `theta` of a Zipf distribution: key `i` is requested `1 / (i + 1)^theta` times as often as the
     /// first. `None`: all keys equally.
     pub zipf: Option<f64>,
-    /// Bytes of a value. By default they are random, so that they do not compress.
+    /// Bytes of a value.
     pub value_len: usize,
     /// Share of the requests that read, from 0 to 1; the others write.
     pub read_share: f64,
@@ -84,14 +84,10 @@ pub struct Load {
     pub ttl: Option<Duration>,
     /// Stores every key once before anything is measured.
     pub fill: bool,
-}
-
-/// The contents of the requests. Separate from [`Load`], whose fields are a released interface.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Contents {
-    pub(crate) values: ValueKind,
+    /// What the values contain.
+    pub values: ValueKind,
     /// Selects the sequence of requests. The value of a key does not depend on it.
-    pub(crate) seed: u32,
+    pub seed: u32,
 }
 
 /// Why there is no result.

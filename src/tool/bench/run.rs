@@ -11,19 +11,19 @@ use std::{
 };
 
 use super::{
-    Contents, Failure, Load,
+    Failure, Load,
     connection::Connection,
     draw::Draw,
     route::Route,
     tally::Tally,
     target::Target,
-    values::{ValueKind, Values},
+    values::Values,
     wire::Wire,
     worker::{Job, Pace, Share, SoFar, Worker},
 };
 use crate::tool::crash_test::random::Random;
 
-/// Fixed, so that runs with the same [`Contents`] send the same requests.
+/// Fixed, so that runs with the same [`Load`] send the same requests.
 const SEED: u64 = 0x0E4B_E12B_E7C4;
 /// Time between two progress reports.
 const SHOW_EVERY: Duration = Duration::from_millis(500);
@@ -49,34 +49,19 @@ pub struct Progress {
 /// # Errors
 /// If the connections cannot be opened, or the keys cannot be written.
 pub fn run(target: &Target, load: &Load, show: &dyn Fn(Progress)) -> Result<Tally, Failure> {
-    run_with(target, load, Contents::default(), show)
-}
-
-/// Like [`run`], with a choice of values and seed.
-pub(crate) fn run_with(
-    target: &Target,
-    load: &Load,
-    contents: Contents,
-    show: &dyn Fn(Progress),
-) -> Result<Tally, Failure> {
-    fill(target, load, contents.values, show)?;
-    measure(target, load, contents, 0, show)
+    fill(target, load, show)?;
+    measure(target, load, 0, show)
 }
 
 /// Stores every key once, if the load says so.
-pub(super) fn fill(
-    target: &Target,
-    load: &Load,
-    kind: ValueKind,
-    show: &dyn Fn(Progress),
-) -> Result<(), Failure> {
+pub(super) fn fill(target: &Target, load: &Load, show: &dyn Fn(Progress)) -> Result<(), Failure> {
     if !load.fill {
         return Ok(());
     }
-    Route::all(target, load.keys)?.iter().try_for_each(|route| fill_one(route, load, kind, show))
+    Route::all(target, load.keys)?.iter().try_for_each(|route| fill_one(route, load, show))
 }
 
-fn fill_one(route: &Route, load: &Load, kind: ValueKind, show: &dyn Fn(Progress)) -> Result<(), Failure> {
+fn fill_one(route: &Route, load: &Load, show: &dyn Fn(Progress)) -> Result<(), Failure> {
     // Threads take equal shares of the numbers, which are not equal shares of the keys of one primary.
     let (target, threads) = (&route.target, if route.has_all() { load.threads } else { 1 });
     let keys = (0..load.keys).filter(|number| route.has(*number)).count() as u64;
@@ -92,7 +77,7 @@ fn fill_one(route: &Route, load: &Load, kind: ValueKind, show: &dyn Fn(Progress)
     };
     let threads = all.threads_started();
     let draw = |thread| Draw::Fill { next: thread, step: threads };
-    let tally = phase(std::slice::from_ref(route), &all, kind, &draw, &|progress| {
+    let tally = phase(std::slice::from_ref(route), &all, &draw, &|progress| {
         show(Progress { is_filling: true, ..progress })
     })?;
     if tally.answered() == keys {
@@ -111,15 +96,13 @@ fn fill_one(route: &Route, load: &Load, kind: ValueKind, show: &dyn Fn(Progress)
 pub(super) fn measure(
     target: &Target,
     load: &Load,
-    contents: Contents,
     turn: u64,
     show: &dyn Fn(Progress),
 ) -> Result<Tally, Failure> {
-    let seed = SEED.wrapping_add(u64::from(contents.seed) << 32) + turn;
+    let seed = SEED.wrapping_add(u64::from(load.seed) << 32) + turn;
     phase(
         &Route::all(target, load.keys)?,
         load,
-        contents.values,
         &|thread| Draw::mixed(load, Random::new(seed).part(thread)),
         show,
     )
@@ -141,7 +124,6 @@ impl Load {
 fn phase(
     routes: &[Route],
     load: &Load,
-    kind: ValueKind,
     draw: &dyn Fn(u64) -> Draw,
     show: &dyn Fn(Progress),
 ) -> Result<Tally, Failure> {
@@ -153,8 +135,11 @@ fn phase(
         )));
     }
     let failed = |e: io::Error| Failure::Unreachable(format!("the load on {target} cannot run: {e}"));
-    let (wire, values, so_far) =
-        (Wire::new(target, load), Values::new(kind, load.value_len, Random::new(SEED)), SoFar::default());
+    let (wire, values, so_far) = (
+        Wire::new(target, load),
+        Values::new(load.values, load.value_len, Random::new(SEED)),
+        SoFar::default(),
+    );
     let connections = (0..load.connections)
         .map(|number| {
             Connection::new(Route::of(routes, number.into()).target.connect().map_err(Failure::Unreachable)?)

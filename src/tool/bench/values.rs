@@ -15,7 +15,8 @@ const KEY_STEP: u64 = 106_033;
 
 /// The contents of values, which decide how well they compress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum ValueKind {
+#[expect(missing_docs, reason = "clap would print the comments of the variants in the help")]
+pub enum ValueKind {
     #[default]
     Random,
     Base64,
