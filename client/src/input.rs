@@ -1,6 +1,6 @@
 //! Reads what people save or type: settings, secrets, certificates and JSON.
 //!
-//! A UTF-8 byte order mark is ignored, every file has a limit, and a wrong kind of file is named as what it is.
+//! A UTF-8 byte order mark in a file is ignored, every file has a limit, and a wrong kind of file is named as what it is.
 
 use std::{env, ffi::OsString, fs::File, io::Read, path::Path};
 
@@ -26,10 +26,10 @@ pub fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(BOM).unwrap_or(bytes)
 }
 
-/// An environment variable, without the byte order mark or the carriage return that a file has left in it. `None` if it is empty.
+/// An environment variable, without the carriage return that a file has left in it. `None` if it is empty.
 pub fn variable(name: &str) -> Option<OsString> {
     let value = env::var_os(name)?;
-    let tidy = value.to_str().map(|text| text.trim_start_matches('\u{feff}').trim_end_matches('\r').into());
+    let tidy = value.to_str().map(|text| text.trim_end_matches('\r').into());
     Some(tidy.unwrap_or(value)).filter(|value: &OsString| !value.is_empty())
 }
 

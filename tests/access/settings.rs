@@ -58,6 +58,13 @@ fn settings_come_from_everywhere_and_change_with_a_signal_all_or_none() {
 }
 
 #[test]
+fn a_variable_loses_a_carriage_return_but_no_byte_order_mark() {
+    let site = Site::new();
+    Run::of(site.tool("config check").env("EMBERKEEP_FSYNC", "never\r")).is(0, &[]);
+    Run::of(site.tool("config check").env("EMBERKEEP_FSYNC", "\u{feff}never")).is(2, &["EMBERKEEP_FSYNC"]);
+}
+
+#[test]
 #[expect(clippy::disallowed_methods, reason = "a file of the operator")]
 fn the_settings_that_hold_can_be_shown_with_their_origin_and_checked() {
     let site = Site::new();
