@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     config::units::show_bytes,
-    node::{Node, error::Result, live::Change},
+    node::{Node, error::Result},
     system::{self, Limiter},
 };
 
@@ -63,9 +63,7 @@ async fn set_limit(node: &Node, max: u64) -> Result<()> {
         node.engine().shrink_resident(max);
         return Ok(());
     }
-    node.live()
-        .change_here(Change { max_bytes: Some(max), ..Change::default() }, "memory of the container")
-        .await
+    node.live().limit_memory_here(max, "memory of the container").await
 }
 
 /// Checks the memory every second while the server runs. Returns at once if no container limits it.

@@ -10,7 +10,7 @@ use super::{
     access::{KeyInfo, NewKey, Pass},
     error::Result,
     replication::{Advertised, Names, Replica, ReplicaSet, Replication, Upstream},
-    settings::live::{Change, SetLogLevel},
+    settings::live::SetLogLevel,
     status::health::{Health, Readiness},
     topology::greeting::Greeting,
 };
@@ -348,15 +348,6 @@ impl Node {
     /// Registers the function that sets the log level.
     pub fn on_log_level(&self, set: SetLogLevel) {
         self.live.on_log_level(set)
-    }
-
-    /// Changes settings. `by`: the requester, for the log. If the policy evicts nothing, the cache may stay above a new memory limit,
-    /// and refuses writes until entries are deleted.
-    ///
-    /// # Errors
-    /// `InvalidArgument`: nothing has changed.
-    pub async fn change(&self, change: Change, by: &str) -> Result<()> {
-        self.live.change(change, by).await
     }
 
     /// Whether this node is shutting down, so that clients must continue on another node.

@@ -298,7 +298,7 @@ impl Respond for PeerHandlers {
                 CHANGE => {
                     let change = serde_json::from_slice(&request).map_err(|error| error.to_string())?;
                     let outcome =
-                        self.store_forwarded(change).await.map_err(|error| error.detail().to_owned())?;
+                        self.store_change(change).await.map_err(|error| error.detail().to_owned())?;
                     return serde_json::to_vec(&outcome).map_err(|error| error.to_string());
                 }
                 CAN_UPGRADE | CAN_UPGRADE_TO | UPGRADE | UPGRADE_TO => {

@@ -25,8 +25,6 @@ use crate::node::{
 pub(super) enum Outcome {
     /// The change is stored. Holds the LSN of the configuration, and why the data still exceeds the new limit, if it does.
     Stored(u64, Option<String>),
-    /// A member runs a release that could not read stored settings.
-    NotYet,
 }
 
 /// A change on its way to the primary.
@@ -34,7 +32,7 @@ pub(super) enum Outcome {
 pub(super) struct Requested {
     #[serde(flatten)]
     change: Values,
-    /// The client that requested the change. Releases up to 0.2.0 omit and ignore this field.
+    /// The client that requested the change.
     by: Option<Caller>,
 }
 
@@ -45,16 +43,12 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
     loop {
         tick().await;
         let is_primary = handlers.is_primary();
-        let held = node.live().held_settings().clone();
-        if held != Values::default() && handlers.all_can_read().unwrap_or(false) {
-            handlers.change(held, None).await.ok();
-        }
         // The flags of the others come with their reports.
         let inputs = Some((
             node.engine().config_lsn(),
             node.live().flags(),
             handlers.links.reports.latest(),
-            (is_primary, node.config().format_version()),
+            is_primary,
         ));
         if std::mem::replace(&mut seen, inputs) == seen {
             continue;
@@ -72,11 +66,11 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
                 tracing::debug!("the data exceeds the memory limit of the set: {error}");
             }
         }
-        if !is_primary || !node.live().stores_flags() {
+        if !is_primary {
             continue;
         }
         let all = handlers.all_flags();
-        let facts = Some((state.0, node.config().format_version(), handlers.known_flags(), all.is_some()));
+        let facts = Some((state.0, handlers.known_flags(), all.is_some()));
         if facts != decided {
             let follow = |stored: &mut Stored| match &all {
                 Some(flags) => stored.follow(flags),
@@ -109,53 +103,20 @@ impl PeerHandlers {
         others.chain([Some(own.clone())]).collect::<Option<Vec<_>>>().filter(|flags| flags.len() > 1)
     }
 
-    /// Whether all members run a release that can read stored settings.
-    ///
-    /// # Errors
-    /// `Behind` if no running member has heard one of them.
-    fn all_can_read(&self) -> Result<bool> {
-        let answers = self.links.reports.all();
-        let Some(reports) =
-            answers.values().map(|answered| answered.report.as_ref()).collect::<Option<Vec<_>>>()
-        else {
-            return Ok(false);
-        };
-        let is_known =
-            |id: &u64| answers.contains_key(id) || reports.iter().any(|report| report.sees.contains_key(id));
-        match self.consensus.others().into_iter().find(|(id, _)| !is_known(id)) {
-            Some((_, member)) if self.node.live().stored_settings().is_empty() => {
-                let what = "has not answered since the other members started, and may run a release that cannot read the \
-                            settings of a set: start or replace it first";
-                Err(Error::new(Code::Behind, format!("{} {what}", member.name)))
-            }
-            _ => Ok(true),
-        }
-    }
-
-    /// After a restart at new addresses, a member may follow its primary seconds before it has found the others.
-    async fn wait_for_reports(&self) {
-        // The primary must answer a forwarded change before its caller gives up.
+    /// After a restart at new addresses, a member may follow its primary seconds before it can reach it.
+    async fn wait_for_leader(&self) {
         let deadline = Instant::now() + (2 * self.consensus.timing().patience()).min(SETTINGS_CHANGE_MAX / 2);
         let reaches_leader = || match self.consensus.roles().now() {
             Role::Follower { leader: Some((id, _)) } => self.links.reports.all().contains_key(&id),
             _ => true,
         };
-        while !(self.all_can_read().is_ok() && reaches_leader()) && Instant::now() < deadline {
+        while !reaches_leader() && Instant::now() < deadline {
             tick().await;
         }
     }
 
-    /// Stores the change of a follower, which may have heard the others sooner than this primary.
-    pub(super) async fn store_forwarded(&self, change: Requested) -> Result<Outcome> {
-        self.wait_for_reports().await;
-        self.store_change(change).await
-    }
-
     /// Stores a change on the primary, and applies it.
-    async fn store_change(&self, Requested { change, by }: Requested) -> Result<Outcome> {
-        if !self.all_can_read()? {
-            return Ok(Outcome::NotYet);
-        }
+    pub(super) async fn store_change(&self, Requested { change, by }: Requested) -> Result<Outcome> {
         let (node, flags) = (self.node.clone(), Values::common(&self.known_flags()));
         node.log().wait_for_lease().await;
         if !self.is_primary() {
@@ -182,9 +143,6 @@ impl PeerHandlers {
                 "this setting belongs to the replica set, which has no primary: try again",
             ));
         };
-        if !self.all_can_read()? {
-            return Ok(Outcome::NotYet);
-        }
         let request = serde_json::to_vec(&change).expect("names and numbers are valid JSON");
         let answer = self.links.call((id, &leader), Lane::Waits, CHANGE, request, SETTINGS_CHANGE_MAX).await;
         let unknown = |why: &dyn std::fmt::Display| {
@@ -253,33 +211,19 @@ impl PeerHandlers {
 
 impl ChangeSet for PeerHandlers {
     fn change(&self, change: Values, by: Option<Caller>) -> Changed<'_> {
-        let requested = Requested { change: change.clone(), by };
+        let requested = Requested { change, by };
         Box::pin(async move {
-            self.wait_for_reports().await;
+            self.wait_for_leader().await;
             self.node.wait_for_election().await;
-            let outcome = match self.is_primary() {
+            let Outcome::Stored(lsn, excess) = match self.is_primary() {
                 true => self.store_change(requested).await?,
                 false => self.ask_to_change(requested).await?,
             };
             let node = self.node.clone();
-            let excess = match outcome {
-                Outcome::Stored(lsn, excess) => {
-                    if node.engine().config_lsn() < Lsn(lsn) {
-                        // The set has the change in any case, and this member applies it when it arrives.
-                        node.wait_for_seq(lsn, SETTINGS_ARRIVAL_MAX).await.ok();
-                    }
-                    node.live().held_settings().forget(&change);
-                    excess
-                }
-                Outcome::NotYet => {
-                    tracing::warn!(
-                        "a member runs an earlier release, so the others get this setting only after its upgrade"
-                    );
-                    let mut held = node.live().held_settings();
-                    *held = change.or(held.clone());
-                    None
-                }
-            };
+            if node.engine().config_lsn() < Lsn(lsn) {
+                // The set has the change in any case, and this member applies it when it arrives.
+                node.wait_for_seq(lsn, SETTINGS_ARRIVAL_MAX).await.ok();
+            }
             run_blocking(move || node.live().apply_settings()).await?;
             excess.map_or(Ok(()), |why| Err(Error::new(Code::CacheFull, why)))
         })

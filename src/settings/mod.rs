@@ -3,9 +3,11 @@
 //! The flags, `--help`, the environment variables, the settings file, `config show` and the directives `emberkeep-NAME` all come from
 //! the table. A new setting is one row there, and the code that reads it.
 //!
-//! Not here: the public structs of the library (`config`), where values come from (`cli::sources`), and changes while the server
-//! runs (`cli::reload`, `CONFIG SET`).
+//! A setting that can change while the server runs also has a row in `live`.
+//!
+//! Not here: where values come from (`cli::sources`).
 
+pub(crate) mod live;
 mod parts;
 pub(crate) mod redis;
 mod resolve;

@@ -1,6 +1,8 @@
 //! The values of settings in the words of Redis, and their conversion into the values of flags.
 
-use crate::config::units::parse_redis_bytes;
+use std::time::Duration;
+
+use crate::{config::units::parse_redis_bytes, node::Node};
 
 /// The values of `loglevel`, each with our level.
 const LOG_LEVELS: [(&str, &str); 5] =
@@ -43,4 +45,25 @@ pub(super) fn from_maxmemory_policy(text: &str) -> Result<String, String> {
 
 pub(super) fn published_letters(text: &str) -> Result<String, String> {
     Ok(text.replace(|letter| UNPUBLISHED.contains(letter), ""))
+}
+
+/// The timed snapshots as a `save` rule of Redis: seconds, and the number of changes.
+pub(crate) fn save_rule(node: &Node) -> String {
+    node.live()
+        .checkpoint_interval()
+        .map(|interval| format!("{} 1", interval.as_millis().div_ceil(1000)))
+        .unwrap_or_default()
+}
+
+/// The interval of a `save` rule, or zero. The engine does not count changes, so it can follow only a rule for one change.
+pub(super) fn parse_save_rule(text: &str) -> Result<Duration, &'static str> {
+    let wrong = "argument must be 'SECONDS 1' with SECONDS above zero, or empty: changes are not counted";
+    match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        [] => Ok(Duration::ZERO),
+        [seconds, "1"] => match seconds.parse::<u32>() {
+            Ok(seconds @ 1..) => Ok(Duration::from_secs(seconds.into())),
+            _ => Err(wrong),
+        },
+        _ => Err(wrong),
+    }
 }

@@ -1,9 +1,7 @@
 //! The memory limit, the eviction policy and the notifications belong to the set.
 
-use std::{thread, time::Duration};
-
 use crate::support::{
-    Cluster, Node, ReplyExt, Site,
+    Cluster, Node, Site,
     wait::{eventually, wait_for},
     wire::{Client, ValueExt},
 };
@@ -133,16 +131,12 @@ fn the_scope_of_eviction_outlasts_a_failover_a_restart_and_the_set() {
 }
 
 #[test]
-fn the_first_change_after_a_restart_waits_for_a_member_that_has_not_answered_yet() {
+fn a_change_after_a_restart_does_not_need_the_silent_member() {
     let mut set = Cluster::set(&["--max-memory", "2MiB"]);
     set[2].signal("STOP");
     (0..2).for_each(|node| set[node].kill());
     (0..2).for_each(|node| set[node].spawn());
-    let at = set[1 - set.primary_of(&[0, 1])].at;
-    let change = thread::spawn(move || at.ask("PATCH", "/v1/config", &[], br#"{"max_memory":"32MiB"}"#));
-    thread::sleep(Duration::from_millis(300));
+    set[1 - set.primary_of(&[0, 1])].insist("PATCH", "/v1/config", br#"{"max_memory":"32MiB"}"#);
     set[2].signal("CONT");
-    let reply = change.join().unwrap().unwrap();
-    assert_eq!(reply.status, 200, "{}", reply.text());
     all_have(&set, 32 * MIB);
 }

@@ -22,7 +22,7 @@ fn the_settings_in_force_are_told() {
 }
 
 #[test]
-fn the_policy_is_switched_while_entries_stay_and_the_next_start_takes_the_flag_again() {
+fn a_switch_of_the_policy_keeps_the_entries_and_outlasts_a_restart() {
     let server = Server::with(|settings| settings.engine.max_items = Some(300));
     let mut client = server.connect();
     (0..300).for_each(|n| drop(client.request("PUT", &format!("/v1/keys/{n}"), &[], b"v")));
@@ -35,7 +35,7 @@ fn the_policy_is_switched_while_entries_stay_and_the_next_start_takes_the_flag_a
     server.put("/v1/keys/one-more", b"v").is_error(507, "cache-full");
 
     let server = Server::over(server.stop(), |settings| settings.engine.max_items = Some(300));
-    assert_eq!(server.get("/v1/config").json()["eviction"], "s3fifo");
+    assert_eq!(server.get("/v1/config").json()["eviction"], "noeviction");
     assert_eq!(server.get("/stats").json()["items"], 300);
 }
 

@@ -60,14 +60,11 @@ impl LiveSettings {
         // Sets may differ in size, so the limits are not inherited.
         let notifications = Some(notifications).filter(|letters| *letters != own.notifications);
         let change = Values { eviction: Some(eviction), notifications, ..Values::default() };
+        self.change_stored(change.clone(), None).await.or_else(accept_excess)?;
         if !self.log.is_member() {
-            // `change_stored` would only hold the change in the first format version.
-            self.log
-                .wait_for(self.store_settings(|stored| stored.change(change.clone(), self.flags()))?)
-                .await?;
-            change.notifications.iter().for_each(|letters| self.set_notifications(letters.clone()));
+            change.notifications.into_iter().for_each(|letters| self.set_notifications(letters));
         }
-        self.change_stored(change, None).await.or_else(accept_excess)
+        Ok(())
     }
 
     pub fn has_joined(&self) -> bool {

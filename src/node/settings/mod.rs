@@ -36,7 +36,7 @@ pub(crate) struct LiveSettings {
     flags: Mutex<Values>,
     /// Held while a node outside a set stores its settings.
     settling: tokio::sync::Mutex<()>,
-    /// Changes that apply to this node only, until the data has them.
+    /// Outside a set: changes that apply to this node only, until it stores them as a primary.
     held: Mutex<Values>,
     /// The values that the engine got last. The pressure of a container may have lowered its limit since.
     applied: Mutex<Values>,

@@ -13,18 +13,12 @@ use emberkeep_storage::{AckBarrier, Role};
 use tokio::sync::watch;
 
 use super::LiveSettings;
-use crate::{
-    node::{
-        access::Caller,
-        blocking::run_blocking,
-        configuration::{
-            set_settings::{NO_LIMIT, Stored, Values},
-            upgrade::FORMAT_COLLECTIONS,
-        },
-        error::{Code, Error, Result},
-        storage::policy::Policy,
-    },
-    sync::MutexGuard,
+use crate::node::{
+    access::Caller,
+    blocking::run_blocking,
+    configuration::set_settings::{NO_LIMIT, Stored, Values},
+    error::{Code, Error, Result},
+    storage::policy::Policy,
 };
 
 /// How often a node outside a set looks for a new configuration, role or replica.
@@ -43,7 +37,7 @@ pub(crate) type Changed<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + '
 
 /// Reaches the primary of the replica set.
 pub(crate) trait ChangeSet: Send + Sync {
-    /// Stores a change, and returns when this node has it. While a member's release cannot read the change, only this node holds it.
+    /// Stores a change, and returns when this node has it.
     fn change(&self, change: Values, by: Option<Caller>) -> Changed<'_>;
 
     /// The flags of this member, and of those that have reported.
@@ -65,11 +59,6 @@ impl LiveSettings {
         }
     }
 
-    /// The changes that the data does not have yet.
-    pub fn held_settings(&self) -> MutexGuard<'_, Values> {
-        self.held.lock()
-    }
-
     /// The flags of this node. Its derived limit yields to its read replicas.
     pub fn flags(&self) -> Values {
         let (flags, room) = (self.flags.lock().clone(), self.log.replication.lowest_replica_limit());
@@ -78,7 +67,7 @@ impl LiveSettings {
 
     /// The flags of this node, with its own live changes.
     pub fn own_limits(&self) -> Values {
-        let held = self.held_settings().clone();
+        let held = self.held.lock().clone();
         held.or(self.flags.lock().clone())
     }
 
@@ -96,11 +85,6 @@ impl LiveSettings {
     /// The settings that the data has.
     pub fn stored_settings(&self) -> Stored {
         self.config.cached_document().settings.clone()
-    }
-
-    /// Whether the data may get settings that no operator has asked to store. Preview 2 could not read them.
-    pub fn stores_flags(&self) -> bool {
-        self.config.format_version() >= FORMAT_COLLECTIONS
     }
 
     /// # Errors
@@ -121,7 +105,7 @@ impl LiveSettings {
         }
         let flags =
             self.set.get().and_then(Weak::upgrade).map_or_else(|| vec![own.clone()], |set| set.known_flags());
-        let held = self.held_settings().clone();
+        let held = self.held.lock().clone();
         let values = held.or(stored.in_force(&flags));
         Values { notifications: values.notifications.or(own.notifications), ..values }
     }
@@ -162,8 +146,8 @@ impl LiveSettings {
         let live = self.clone();
         let settled = tokio::spawn(async move {
             let _turn = live.settling.lock().await;
-            let mut held = change.or(live.held_settings().clone());
-            if live.log.role() == Role::Primary && live.stores_flags() {
+            let mut held = change.or(live.held.lock().clone());
+            if live.log.role() == Role::Primary {
                 let (writer, change) = (live.clone(), std::mem::take(&mut held));
                 let write = move || {
                     writer.store_settings(|stored| {
@@ -174,7 +158,7 @@ impl LiveSettings {
                 };
                 live.log.wait_for(run_blocking(write).await?).await?;
             }
-            *live.held_settings() = held;
+            *live.held.lock() = held;
             let live = live.clone();
             run_blocking(move || live.apply_settings()).await
         });
@@ -223,13 +207,12 @@ impl LiveSettings {
         }
     }
 
-    /// Outside a set: follows the configuration of the primary, the format version and the limits of the read replicas.
+    /// Outside a set: follows the configuration of the primary, and the limits of the read replicas.
     pub async fn keep(self: Arc<Self>) {
         let mut settled = None;
         loop {
             tokio::time::sleep(KEEP_EVERY).await;
-            let inputs =
-                (self.stored_settings(), self.flags(), self.log.role(), self.config.format_version());
+            let inputs = (self.stored_settings(), self.flags(), self.log.role());
             if settled.as_ref() != Some(&inputs) {
                 settled = self.settle(Values::default()).await.or_else(accept_excess).ok().map(|()| inputs);
             }

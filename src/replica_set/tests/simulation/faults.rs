@@ -11,7 +11,7 @@ use super::{
     member::{Death, LIMIT, Member},
 };
 use crate::{
-    node::live::Change,
+    node::set_settings::Values,
     replica_set::{driver::Start, membership::bootstrap::Hello},
 };
 
@@ -193,8 +193,11 @@ impl Set {
     pub(super) fn resize(&mut self, at: usize) -> Option<u64> {
         let max = LIMIT / 2 + self.random.below(LIMIT);
         let member = self.network.wires().running.get(&at).cloned()?;
-        let changed =
-            member.node.change(Change { max_bytes: Some(max), ..Change::default() }, "the simulation");
+        let changed = member.node.live().change_values(
+            Values { max_bytes: Some(max), ..Values::default() },
+            "the simulation",
+            None,
+        );
         let changed =
             self.network.courier.block_on(async { tokio::time::timeout(REPLACE_MAX, changed).await });
         matches!(changed, Ok(Ok(()))).then_some(max)

@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use super::numbers::{NUMBERS, Number};
 use crate::{
-    config::units::{parse_bytes, parse_redis_bytes, parse_span, show_span},
+    config::units::show_span,
     node::{
-        DATABASES, Fsync, LiveSettings, Node, Policy, Scope,
+        DATABASES, Fsync, Node,
         access::Pass,
         glob,
-        key_rules::{RulesChange, STORED_APART, parse_prefixes},
-        live::Change,
-        size_limits::{KEY_SIZE, SizeLimit, VALUE_SIZE},
+        key_rules::STORED_APART,
         users::{DEFAULT_USER, Users, hex_hash},
     },
     resp::{
@@ -23,10 +21,7 @@ use crate::{
             request::{Args, is},
         },
     },
-    settings::{
-        ROWS,
-        redis::{are_letters, level_of},
-    },
+    settings::{ROWS, live::Change, redis::save_rule},
 };
 
 /// `CONFIG` and its subcommands.
@@ -59,17 +54,12 @@ pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Re
 #[derive(Default)]
 struct Pending {
     change: Change,
-    scope: Scope,
-    letters: Option<String>,
-    max_resident: Option<u64>,
-    rules: RulesChange,
     password: Option<Vec<u8>>,
-    /// The changes that cannot be refused, and are made last.
+    /// The changes of this port, which cannot be refused and are made last.
     setters: Vec<Setter>,
 }
 
-/// Makes a change. The second argument is the requester, for the log.
-type Setter = Box<dyn FnOnce(&Shared, &str) + Send>;
+type Setter = Box<dyn FnOnce(&Shared) + Send>;
 
 /// Sets all parameters or none: each value is checked first, and then the node may refuse its part.
 async fn set(shared: &Shared, pass: &Pass, args: Args<'_>) -> Done {
@@ -81,23 +71,22 @@ async fn set(shared: &Shared, pass: &Pass, args: Args<'_>) -> Done {
     }
     let (mut pending, by) = (Pending::default(), &pass.grant().name.escape_debug().to_string());
     names.clone().try_for_each(|n| parse(shared, &args[n], &args[n + 1], &mut pending))?;
-    let Pending { change, scope, letters, max_resident, rules, password, setters } = pending;
-    if !rules.is_empty() && (!change.is_empty() || letters.is_some() || password.is_some()) {
+    let Pending { change, password, setters } = pending;
+    if change.mixes_scopes(password.is_some()) {
         return Err(failed(&args[2], STORED_APART));
     }
-    if let Some(max) = max_resident {
-        if args.len() > 4 {
-            return Err(failed(b"max-resident", "it may be refused, so it must be set alone"));
-        }
-        shared.node.live().set_max_resident(max, by)?;
+    if let Some(name) = change.refusable().filter(|_| args.len() > 4) {
+        return Err(failed(name.as_bytes(), "it may be refused, so it must be set alone"));
     }
-    shared.node.live().check_change(&change)?;
-    shared.node.live().change_rules(rules, Some(pass.caller())).await?;
     if let Some(password) = password {
         require_password(shared, pass, &password).await?;
     }
-    shared.node.live().change_with(change, scope, letters, (by, Some(pass.caller()))).await?;
-    setters.into_iter().for_each(|set| set(shared, by));
+    let has_notifications = change.has_notifications();
+    change.apply(&shared.node, by, Some(pass.caller())).await?;
+    if has_notifications {
+        shared.take_notifications();
+    }
+    setters.into_iter().for_each(|set| set(shared));
     let parameters = Vec::from_iter(names.map(|n| quoted(&args[n]).to_lowercase()));
     tracing::info!(target: "audit", parameters = parameters.join(" "), by = pass.grant().name, "CONFIG SET was run");
     Ok(())
@@ -156,7 +145,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("proto-max-bulk-len", shared.node.value_len_max().to_string()),
         ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
-        ("save", save_rule(shared.node.live())),
+        ("save", save_rule(&shared.node)),
         (
             "unixsocket",
             shared.config.unix_socket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
@@ -209,79 +198,18 @@ fn parse(shared: &Shared, name: &[u8], value: &[u8], pending: &mut Pending) -> D
     match name {
         w if is(w, "protected-mode") && (is(value, "yes") || is(value, "no")) => {
             let is_on = is(value, "yes");
-            setters.push(Box::new(move |shared, _| shared.node.access().set_protected_mode(is_on)));
+            setters.push(Box::new(move |shared| shared.node.access().set_protected_mode(is_on)));
         }
         w if let Some(number) = Number::named(w) => {
             let value = number.parse(value).map_err(|why| wrong(&why))?;
-            setters.push(Box::new(move |shared, _| (number.set)(shared, value)));
+            setters.push(Box::new(move |shared| (number.set)(shared, value)));
         }
-        w if is(w, "maxmemory") => {
-            let bytes = parse_redis_bytes(text).ok_or_else(|| wrong("argument must be a memory value"))?;
-            change.max_bytes = match bytes {
-                0 => shared.node.stats().max_bytes.map(|_| u64::MAX),
-                bytes => Some(bytes),
-            };
-        }
-        w if is(w, "max-resident") => {
-            let bytes = parse_redis_bytes(text).or_else(|| parse_bytes(text).ok());
-            pending.max_resident = Some(bytes.ok_or_else(|| wrong("argument must be a memory value"))?);
-        }
-        w if is(w, "maxmemory-policy") => {
-            let policy = Policy::parse(text).map_err(|error| wrong(error.detail()))?;
-            (change.eviction, pending.scope) = (Some(policy.eviction), policy.scope);
-        }
-        w if is(w, "never-evict") => {
-            pending.rules.never_evict = Some(parse_prefixes(text).map_err(|error| wrong(error.detail()))?);
-        }
-        w if is(w, "max-key-size") => {
-            pending.rules.max_key_bytes =
-                parse_size(name, text, &KEY_SIZE, shared.node.engine().max_key_bytes())?;
-        }
-        w if is(w, "max-value-size") || is(w, "proto-max-bulk-len") => {
-            let bytes = parse_size(name, text, &VALUE_SIZE, shared.node.engine().max_value_bytes())?;
-            pending.rules.max_value_bytes = pending.rules.max_value_bytes.max(bytes);
-        }
-        w if is(w, "fsync-interval") => {
-            change.fsync_interval = Some(parse_span(text).map_err(|error| wrong(error.detail()))?);
-        }
-        w if is(w, "log-level") => change.log_level = Some(text.to_owned()),
-        w if is(w, "loglevel") => {
-            let level = level_of(text).ok_or_else(|| {
-                wrong("argument(s) must be one of the following: debug, verbose, notice, warning, nothing")
-            })?;
-            change.log_level = Some(level.to_owned());
-        }
-        w if is(w, "rate-limit") => {
-            let limit =
-                text.parse().map_err(|_| wrong("argument must be requests per second; 0 is no limit"))?;
-            change.rate_limit = Some(limit);
-        }
-        w if is(w, "notify-keyspace-events") => {
-            if !are_letters(text) {
-                return Err(wrong("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."));
-            }
-            pending.letters = Some(text.to_owned());
-            setters.push(Box::new(|shared, _| shared.take_notifications()));
-        }
-        w if is(w, "save") && text != save_rule(shared.node.live()) => {
-            if shared.node.storage().is_memory_only() {
-                return Err(wrong("this server keeps nothing on a disk, restart it without --memory-only"));
-            }
-            let interval = parse_save_rule(text).map_err(wrong)?;
-            setters
-                .push(Box::new(move |shared, by| shared.node.live().set_checkpoint_interval(interval, by)));
+        w if let Some(added) = change.add_parameter(&shared.node, w, text) => {
+            added.map_err(|error| wrong(error.detail()))?;
         }
         _ => return check_unchanged(shared, name, text),
     }
     Ok(())
-}
-
-/// The new value of a size limit. `None` if it is the one `in_force`.
-fn parse_size(name: &[u8], text: &str, limit: &SizeLimit, in_force: usize) -> Result<Option<u64>, Fail> {
-    let bytes = parse_redis_bytes(text).or_else(|| parse_bytes(text).ok());
-    let bytes = bytes.ok_or_else(|| failed(name, "argument must be a memory value"))?;
-    limit.check_change(in_force, bytes).map_err(|error| failed(name, error.detail()))?;
-    Ok((bytes > in_force as u64).then_some(bytes))
 }
 
 /// Accepts the current value of a parameter that cannot be changed, because clients set the parameters that they need.
@@ -303,26 +231,6 @@ fn check_unchanged(shared: &Shared, name: &[u8], text: &str) -> Done {
 
 fn is_path(parameter: &[u8]) -> bool {
     ["dir", "dbfilename", "appendfilename", "appenddirname"].iter().any(|name| is(parameter, name))
-}
-
-/// The timed snapshots as a `save` rule of Redis: seconds, and the number of changes.
-fn save_rule(live: &LiveSettings) -> String {
-    live.checkpoint_interval()
-        .map(|interval| format!("{} 1", interval.as_millis().div_ceil(1000)))
-        .unwrap_or_default()
-}
-
-/// The interval of a `save` rule. The engine does not count changes, so it can follow only a rule for one change.
-fn parse_save_rule(text: &str) -> Result<Option<Duration>, &'static str> {
-    let wrong = "argument must be 'SECONDS 1' with SECONDS above zero, or empty: changes are not counted";
-    match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-        [] => Ok(None),
-        [seconds, "1"] => match seconds.parse::<u32>() {
-            Ok(seconds @ 1..) => Ok(Some(Duration::from_secs(seconds.into()))),
-            _ => Err(wrong),
-        },
-        _ => Err(wrong),
-    }
 }
 
 /// The strongest `appendfsync` mode of Redis whose promise this node keeps.
