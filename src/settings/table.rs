@@ -193,7 +193,7 @@ settings! {
     /// A member with damaged files copies the data of the others at most once in this time, and otherwise exits; none disables
     /// it [default: 24h]
     Replication "heal-interval" "SPAN", parse_span_or_none, field heal_interval: Option<Duration> = Some(HEAL_INTERVAL);
-    /// Format version of a new data set: release 0.3.0 reads up to 4. Existing data and
+    /// Format of a new data set, for nodes or tools of the last release: see docs/upgrading.md. Existing data and
     /// copies ignore it [default: the newest that all founders read]
     Durability "format-version" "VERSION", value_parser!(u16).range(1..=i64::from(FORMAT_MAX)), field new_format: u16 = FORMAT_MAX;
     /// Name of this node in its replica set [default: its host and port]
@@ -302,8 +302,7 @@ settings! {
     /// Values shorter than this are not compressed [default: 1KiB]
     Memory "compress-threshold" "SIZE" .validated_as("compress_threshold", IN_BYTES), parse_bytes,
         set |c, bytes| c.server.engine.compress_threshold = usize::try_from(bytes).unwrap_or(usize::MAX);
-    /// A value is stored compressed only if that saves this percentage of its size [default: 30, or 8 for data before format
-    /// version 4]
+    /// A value is stored compressed only if that saves this percentage of its size [default: 30]
     Memory "compress-min-gain" "PERCENT", parse_gain,
         field compress_min_gain: Option<u8> = None, set |c, percent| c.compress_min_gain = Some(percent);
     /// Format of the log on stderr [default: auto]

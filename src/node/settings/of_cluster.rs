@@ -17,7 +17,6 @@ use crate::{
         configuration::{
             document::refuse_if_fenced,
             key_rules::{KeyRules, RulesChange},
-            upgrade::FORMAT_OPERATIONS,
         },
         error::{Code, Error, Result},
         report::{Check, Status},
@@ -61,21 +60,19 @@ impl LiveSettings {
     }
 
     /// # Errors
-    /// `InvalidArgument`; `NeedsUpgrade` if this data cannot store the change.
+    /// `InvalidArgument` for rules that must not be stored.
     pub fn check_rules(&self, change: &RulesChange) -> Result<()> {
         let rules = self.key_rules();
         if rules.has(change) {
             return Ok(());
         }
-        rules.with(change).check()?;
-        self.config.require_format(FORMAT_OPERATIONS, &format!("the values of {}", rules.altered_by(change)))
+        rules.with(change).check()
     }
 
     /// Changes the rules of the cluster. Returns when the change is durable.
     pub async fn change_rules(self: &Arc<Self>, change: RulesChange, by: Option<Caller>) -> Result<()> {
         self.check_rules(&change)?;
-        // With older data, the change has passed the check only because it alters nothing.
-        if change.is_empty() || self.config.format_version() < FORMAT_OPERATIONS {
+        if change.is_empty() {
             return Ok(());
         }
         if self.log.role() == Role::Replica && !self.log.is_member() {
@@ -200,28 +197,5 @@ impl LiveSettings {
                 .to_owned(),
         };
         Some(("key_rules", Status::Warn, why))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::placement::Map;
-
-    /// A set takes slots only by a map that it has stored.
-    #[test]
-    fn a_set_that_cannot_store_the_rules_refuses_the_map() {
-        let (live, map) = (LiveSettings::simulated(), Map::of_one("first".to_owned(), Vec::new()));
-        let common =
-            json!({"map": map, "keys": [], "is_protected": false, "key_rules": {"never_evict": ["a:"]}});
-        let learn =
-            || live.topology.learn(serde_json::from_value(common.clone()).unwrap(), Some(2)).map(drop);
-        assert_eq!(learn().unwrap_err().code(), Code::NeedsUpgrade);
-        assert!(live.topology.placement().is_none());
-        live.storage.engine.upgrade_format_to(FORMAT_OPERATIONS).unwrap();
-        learn().unwrap();
-        assert_eq!(live.key_rules().never_evict_list(), "a:");
     }
 }
