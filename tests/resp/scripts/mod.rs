@@ -1,6 +1,5 @@
 //! Scripts and functions. `differential::scripts` compares their results with those of Valkey.
 
-mod builtin;
 mod endless;
 pub mod functions;
 mod sandbox;

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use super::builtin;
 use crate::resp::{
     command::{control::Control, subcommand::other_subcommand},
     fail::{Done, Fail},
@@ -64,8 +63,7 @@ pub fn by_text(shared: &Shared, text: &[u8], is_loaded: bool, budget: &Budget) -
 pub fn by_digest(shared: &Shared, digest: &[u8]) -> Option<Arc<Source>> {
     let mut lower: [u8; 40] = digest.try_into().ok()?;
     lower.make_ascii_lowercase();
-    let digest = std::str::from_utf8(&lower).ok()?;
-    shared.scripts.get(digest).or_else(|| builtin::find(digest))
+    shared.scripts.get(std::str::from_utf8(&lower).ok()?)
 }
 
 /// Does the work of a queued `SCRIPT LOAD`, for the commands behind it. The command itself runs later, and reports any error.

@@ -5,13 +5,11 @@
 //! | file | holds |
 //! |---|---|
 //! | `cache` | `SCRIPT`, and finding a script by its text or digest |
-//! | `builtin` | the digests that need no `SCRIPT LOAD` |
 //! | `function` | `FUNCTION` |
 //! | `run` | `EVAL`, `FCALL` and their other forms; it is above the table of commands |
 //! | `caller` | the commands that a script calls |
 //! | `inside` | commands on the server, in a script |
 
-mod builtin;
 mod cache;
 mod caller;
 mod function;
