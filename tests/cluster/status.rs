@@ -120,9 +120,17 @@ fn a_single_node_has_a_status_its_name_and_its_advertised_redis_port() {
         status["primary"] == "solo" && status["nodes"][0]["id"] == "solo" && status["writable"] == true,
         "{status}"
     );
-    assert_eq!(server.request("GET", "/cluster/status", b"").status, 409, "the Rust client relies on it");
-    let explicit = [("accept", "*/*"), ("emberkeep-map-only", "1")];
-    assert_eq!(server.ask("GET", "/cluster/status", &explicit, b"").unwrap().status, 409);
     let nodes = server.connect().say("CLUSTER NODES").text();
     assert!(nodes.contains(" ::1:7000@7000 myself,master"), "{nodes}");
+}
+
+/// Python's `http.client` and Node's `http.get` send neither `Accept` nor `User-Agent`, and were taken for the Rust client.
+#[test]
+fn a_single_node_refuses_its_status_only_to_a_request_for_the_map() {
+    let server = Node::start(&["--node-id", "solo"]);
+    let plain = server.request("GET", "/cluster/status", b"");
+    assert_eq!(plain.status, 200);
+    assert_eq!(plain.json()["primary"], "solo");
+    let for_map = server.ask("GET", "/cluster/status", &[("emberkeep-map-only", "1")], b"").unwrap();
+    assert_eq!(for_map.status, 409, "the Rust client relies on it");
 }

@@ -29,14 +29,15 @@ use crate::{
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    if !wants_only_map(&request) {
+    let wants_only_map = request.headers().get(MAP_ONLY).is_some_and(|value| value == "1");
+    if !wants_only_map {
         app.node.topology().until_surveyed().await;
     }
     let set = match (&app.members, app.node.placement()) {
         (Some(members), _) => members.own().status().await,
         (None, Some(_)) => json!({}),
         // The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy.
-        (None, None) if wants_only_map(&request) => app.members().map(|_| Value::Null)?,
+        (None, None) if wants_only_map => app.members().map(|_| Value::Null)?,
         (None, None) => alone(&app, &request),
     };
     let placement =
@@ -64,14 +65,6 @@ pub(crate) async fn overview(State(app): Shared, request: Request) -> Result<Res
     let own = Address::named(&app.node.names().http, asked.host()).unwrap_or(asked);
     let overview = crate::cluster::overview::overview(&app.node, app.cluster.as_deref(), own).await;
     Ok(json_reply(json!(Overview { autoscale: cluster::describe_size(app.node.topology()), ..overview })))
-}
-
-/// Whether the request is from the Rust client. Up to release 0.2.0 that lacks the header for it, but unlike other programs it sends
-/// neither `Accept` nor `User-Agent`, and proxies do not add them.
-fn wants_only_map(request: &Request) -> bool {
-    let headers = request.headers();
-    headers.get(MAP_ONLY).is_some_and(|value| value == "1")
-        || !headers.contains_key(header::ACCEPT) && !headers.contains_key(header::USER_AGENT)
 }
 
 /// The status of a node that is in no replica set. It has only some fields of a `SetStatus`, and in another order.
