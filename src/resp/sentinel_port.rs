@@ -6,25 +6,6 @@ use std::fmt::Write as _;
 
 use super::shared::Shared;
 
-/// The commands of a sentinel.
-const COMMANDS: [&str; 15] = [
-    "auth",
-    "client",
-    "command",
-    "echo",
-    "hello",
-    "info",
-    "ping",
-    "psubscribe",
-    "punsubscribe",
-    "quit",
-    "reset",
-    "role",
-    "sentinel",
-    "subscribe",
-    "unsubscribe",
-];
-
 /// These limits bound the memory of a client that has not logged in.
 pub const OPEN_SUBSCRIPTIONS_MAX: usize = 32;
 pub const OPEN_CHANNEL_LEN_MAX: usize = 128;
@@ -33,11 +14,6 @@ pub const OPEN_CHANNEL_LEN_MAX: usize = 128;
 #[inline]
 pub fn is_open(shared: &Shared) -> bool {
     shared.is_sentinel && shared.config.sentinel_no_auth
-}
-
-/// Whether a sentinel has the command of this name.
-pub fn has(command: &str) -> bool {
-    COMMANDS.contains(&command)
 }
 
 /// The section `Sentinel` of `INFO`.

@@ -19,7 +19,7 @@ use crate::{
             categories,
             control::Control,
             flag::Flag,
-            key_spec::{KeyUse, option_values},
+            key_spec::{KeySpec, KeyUse, option_values},
             row::Command,
             subcommand::{Subcommand, find_subcommand, full_name},
         },
@@ -174,9 +174,10 @@ impl<'a> Request<'a> {
         for name in self.channels().iter() {
             match part {
                 Some(grant) => self.confine_channel(grant, name)?,
-                None => {
-                    require(selector.has_channel(name, command.name == "psubscribe"), Denial::Channel(name))?
-                }
+                None => require(
+                    selector.has_channel(name, command.has(Flag::ChannelPatterns)),
+                    Denial::Channel(name),
+                )?,
             }
         }
         part.map_or(Ok(()), |grant| self.confine(grant))
@@ -191,14 +192,14 @@ impl<'a> Request<'a> {
             _ if selector.has_all_databases() => return Ok(()),
             "select" => return named(1),
             "swapdb" => return named(1).and(named(2)),
-            "flushall" | "sync" => return Err(Denial::Database(None)),
+            _ if command.has(Flag::AllDatabases) => return Err(Denial::Database(None)),
             "move" => named(2)?,
             "copy" => (3..args.len()).filter(|at| is(&args[*at], "DB")).try_for_each(|at| named(at + 1))?,
             "cluster" if is(&args[1], "GETKEYSINSLOT") || is(&args[1], "COUNTKEYSINSLOT") => {}
             _ if categories.intersects(Categories::READ | Categories::WRITE) => {}
             _ if command.has(Flag::NoData)
                 || self.subcommand().is_some() && !categories.contains(Categories::KEYSPACE)
-                || command.group == "pubsub"
+                || command.has(Flag::PubSub)
                 || categories.contains(Categories::ADMIN) =>
             {
                 return Ok(());
@@ -219,7 +220,7 @@ impl<'a> Request<'a> {
                 )?;
             }
         }
-        if matches!(command.name, "sort" | "sort_ro") && !selector.has_all_keys(KeyAccess::READ) {
+        if matches!(command.keys, KeySpec::Sort) && !selector.has_all_keys(KeyAccess::READ) {
             for option in ["BY", "GET"] {
                 require(
                     option_values(args, 2, &[option]).all(|pattern| !pattern.contains(&b'*')),
@@ -256,10 +257,12 @@ impl<'a> Request<'a> {
     }
 
     fn channels(self) -> Args<'a> {
-        match self.command.name {
-            "publish" | "spublish" => self.args.range(1, 2),
-            _ if self.command.has(Flag::Subscribes) => self.args.from(1),
-            _ => self.args.range(0, 0),
+        if self.command.has(Flag::Publishes) {
+            self.args.range(1, 2)
+        } else if self.command.has(Flag::Subscribes) {
+            self.args.from(1)
+        } else {
+            self.args.range(0, 0)
         }
     }
 
@@ -267,7 +270,7 @@ impl<'a> Request<'a> {
     fn confine_channel(self, grant: &Grant, name: &'a [u8]) -> Decision<'a> {
         let (begin, subscribes) = (glob::literal_prefix(name), self.command.has(Flag::Subscribes));
         if subscribes && (is_of_sentinel(name) || name == INVALIDATE)
-            || self.command.name == "psubscribe" && name == EVERYTHING
+            || self.command.has(Flag::ChannelPatterns) && name == EVERYTHING
         {
             return Ok(());
         }

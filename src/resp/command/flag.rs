@@ -23,6 +23,7 @@ pub enum Flag {
     Loading,
     Stale,
     AllowBusy,
+    /// The command is about channels, which every member of a set serves.
     PubSub,
     SkipMonitor,
     /// A request without keys is valid.
@@ -43,6 +44,26 @@ pub enum Flag {
     AnyKey,
     /// The command begins a subscription.
     Subscribes,
+    /// The arguments are patterns of channels.
+    ChannelPatterns,
+    /// The first argument is a channel, to which the command sends a message.
+    Publishes,
+    /// A connection that has subscribed may send the command in RESP2.
+    WhileSubscribed,
+    /// The command covers every database, so a user who is limited to some cannot run it.
+    AllDatabases,
+    /// The command returns data or sends it elsewhere, although it is not `ReadOnly`.
+    ServesData,
+    /// The command runs at once even after `MULTI`.
+    NeverQueued,
+    /// The command runs during `CLIENT PAUSE`, because a new connection sends it before `CLIENT UNPAUSE`.
+    PassesPause,
+    /// The command waits during `CLIENT PAUSE … WRITE`, although it needs no `write` key.
+    PausedAsWrite,
+    /// The port of `--sentinel-port` has the command.
+    Sentinel,
+    /// Clients send the command to find the primary, so `--sentinel-no-auth` allows it without a password.
+    Discovery,
 }
 
 impl Flag {
@@ -71,16 +92,35 @@ impl Flag {
             | Flag::NoData
             | Flag::WholeDatabase
             | Flag::AnyKey
-            | Flag::Subscribes => return None,
+            | Flag::Subscribes
+            | Flag::ChannelPatterns
+            | Flag::Publishes
+            | Flag::WhileSubscribed
+            | Flag::AllDatabases
+            | Flag::ServesData
+            | Flag::NeverQueued
+            | Flag::PassesPause
+            | Flag::PausedAsWrite
+            | Flag::Sentinel
+            | Flag::Discovery => return None,
         })
     }
+}
 
-    /// `contains` for constant expressions.
-    pub const fn is_in(self, flags: &[Flag]) -> bool {
-        let mut n = 0;
-        while n < flags.len() && flags[n] as u8 != self as u8 {
-            n += 1;
+/// The flags of a command as bits, so that a request tests one with a single instruction.
+#[derive(Clone, Copy, Debug)]
+pub struct FlagSet(u64);
+
+impl FlagSet {
+    pub const fn of(flags: &[Flag]) -> FlagSet {
+        match flags {
+            [] => FlagSet(0),
+            [first, rest @ ..] => FlagSet(FlagSet::of(rest).0 | (1 << *first as u32)),
         }
-        n < flags.len()
+    }
+
+    #[inline]
+    pub const fn has(self, flag: Flag) -> bool {
+        self.0 & (1 << flag as u32) != 0
     }
 }

@@ -4,6 +4,7 @@ use emberkeep_client::slot_of;
 
 use super::{
     control::Control,
+    flag::Flag,
     key_spec::KeySpec,
     row::{Command, Run},
 };
@@ -25,7 +26,7 @@ use crate::{
 pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let session = &mut *control.session;
     let slot = match (common_slot(command, args)?, &mut session.queue) {
-        (None, Some(queue)) if command.name == "exec" => queue.slot,
+        (None, Some(queue)) if command.is_exec() => queue.slot,
         (None, _) => None,
 
         (Some(slot), Some(queue)) => match *queue.slot.get_or_insert(slot) == slot {
@@ -57,9 +58,9 @@ pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Do
         },
         Owner::Other(_, set) => Err(moved(slot, node.way_to(&set.nodes).as_ref())),
         Owner::Own if node.role() == Role::Primary || node.topology().is_detached() => Ok(()),
-        Owner::Own if session.reads_replica && (command.reads_keys() || command.name == "exec") => Ok(()),
+        Owner::Own if session.reads_replica && (command.reads_keys() || command.is_exec()) => Ok(()),
         // Each member gets the messages of the others.
-        Owner::Own if command.group == "pubsub" => Ok(()),
+        Owner::Own if command.has(Flag::PubSub) => Ok(()),
         Owner::Own => Err(moved_to_primary(slot, control.shared)),
     }
 }

@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 
 use super::{
     control::Control,
-    flag::Flag,
+    flag::{Flag, FlagSet},
     key_spec::{KeySpec, KeyUse},
     keys::{Keys, QueueRole},
 };
@@ -29,7 +29,9 @@ pub struct Command {
     pub name: &'static str,
     /// The number of words, including the name. Negative: the minimum.
     pub arity: i32,
+    /// The flags, in the order in which `COMMAND` lists them.
     pub flags: &'static [Flag],
+    pub flag_set: FlagSet,
     pub keys: KeySpec,
     /// The use of all its keys, or that of the first key and that of the others. Subcommands have their own.
     pub uses: &'static [KeyUse],
@@ -121,8 +123,13 @@ impl Command {
         done
     }
 
+    #[inline]
     pub fn has(&self, flag: Flag) -> bool {
-        flag.is_in(self.flags)
+        self.flag_set.has(flag)
+    }
+
+    pub fn is_exec(&self) -> bool {
+        matches!(self.run, Run::Transaction(TransactionCommand::Exec))
     }
 
     pub fn reads_keys(&self) -> bool {
@@ -135,14 +142,14 @@ impl Command {
 }
 
 /// The right that the key of the client must have.
-pub const fn right(flags: &[Flag]) -> Right {
-    if Flag::NoAuth.is_in(flags) {
+pub const fn right(flags: FlagSet) -> Right {
+    if flags.has(Flag::NoAuth) {
         Right::Anyone
-    } else if Flag::AdminKey.is_in(flags) {
+    } else if flags.has(Flag::AdminKey) {
         Right::Admin
-    } else if Flag::Write.is_in(flags) || Flag::MayWrite.is_in(flags) {
+    } else if flags.has(Flag::Write) || flags.has(Flag::MayWrite) {
         Right::Writer
-    } else if Flag::Admin.is_in(flags) && !Flag::Describes.is_in(flags) {
+    } else if flags.has(Flag::Admin) && !flags.has(Flag::Describes) {
         Right::Admin
     } else {
         Right::Reader
@@ -154,8 +161,8 @@ pub fn takes(arity: i32, words: usize) -> bool {
     if arity < 0 { words >= arity.unsigned_abs() as usize } else { words == arity as usize }
 }
 
-pub const fn is_lookup(flags: &[Flag], keys: KeySpec) -> bool {
-    Flag::ReadOnly.is_in(flags) && matches!(keys, KeySpec::Range(1, 1, 1))
+pub const fn is_lookup(flags: FlagSet, keys: KeySpec) -> bool {
+    flags.has(Flag::ReadOnly) && matches!(keys, KeySpec::Range(1, 1, 1))
 }
 
 /// Rows: name arity keys => uses, group since \[flags\] run => values, summary.
@@ -165,14 +172,15 @@ macro_rules! commands {
             name: $name,
             arity: $arity,
             flags: &[$($crate::resp::command::flag::Flag::$flag),*],
+            flag_set: $crate::resp::command::flag::FlagSet::of(&[$($crate::resp::command::flag::Flag::$flag),*]),
             keys: $keys,
             group: $group,
-            needs: $crate::resp::command::row::right(&[$($crate::resp::command::flag::Flag::$flag),*]),
+            needs: $crate::resp::command::row::right($crate::resp::command::flag::FlagSet::of(&[$($crate::resp::command::flag::Flag::$flag),*])),
             since: $since,
             summary: $summary,
             run: $run,
             values: [$(Some($values),)? None][0],
-            is_lookup: $crate::resp::command::row::is_lookup(&[$($crate::resp::command::flag::Flag::$flag),*], $keys),
+            is_lookup: $crate::resp::command::row::is_lookup($crate::resp::command::flag::FlagSet::of(&[$($crate::resp::command::flag::Flag::$flag),*]), $keys),
             uses: &[$($($crate::resp::command::key_spec::KeyUse::$uses),*)?],
             categories: $crate::resp::acl::category::Categories::empty(),
             number: 0,

@@ -11,12 +11,13 @@ use crate::{
     name::REDIS_MANUAL_PATH,
     node::{Key, Role, access::Right, replication::REMOVED},
     resp::{
-        acl::{command::acl, permission},
+        acl::{category::Categories, command::acl, permission},
         client::{Blocking, Client},
         command::{
             admin::{client::only_listens, link::COPYING},
             control::Control,
             flag::Flag,
+            key_spec::KeySpec,
             keys::Keys,
             listing,
             missing::why_not,
@@ -43,9 +44,6 @@ use crate::{
 const TIMED_FROM: usize = 16 << 10;
 /// A command with the flag `fast` and up to this many words is short.
 const SHORT_WORDS_MAX: usize = 4;
-
-/// These commands return data or send it elsewhere, and lack the flag `readonly`.
-const SERVE_DATA: [&str; 5] = ["exec", "function", "migrate", "monitor", "sync"];
 
 /// What the connection does next.
 #[derive(Debug)]
@@ -187,7 +185,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
                 }
                 (done, _) => done.map(|is_unused| {
                     // `MGET` needs no transaction either, but may have many keys.
-                    is_short = is_unused && command.group == "string" && command.name != "mget"
+                    is_short = is_unused && is_on_one_string(command)
                         || args.len() <= SHORT_WORDS_MAX && command.has(Flag::Fast)
                 }),
             }
@@ -239,7 +237,7 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if control.session.queue.is_some() {
         streams::check_subcommand(command, args)?;
     }
-    if control.shared.is_sentinel && !sentinel_port::has(command.name) {
+    if control.shared.is_sentinel && !command.has(Flag::Sentinel) {
         return Err(Fail::Text(
             format!("ERR unknown command '{}': this port is a sentinel", command.name).into(),
         ));
@@ -250,7 +248,7 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if !sentinel_port::is_open(control.shared) || !is_discovery(control.session, command, args) {
         permission::check(control, command, args)?;
     }
-    if control.session.listens_only() && !may_listen(command) {
+    if control.session.listens_only() && !command.has(Flag::WhileSubscribed) {
         return Err(only_listens(command.name));
     }
     if control.session.placement(control.shared).is_some() {
@@ -270,6 +268,10 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     }
 }
 
+fn is_on_one_string(command: &Command) -> bool {
+    command.categories.contains(Categories::STRING) && matches!(command.keys, KeySpec::Range(1, 1, 1))
+}
+
 /// Whether redis-py has reconnected only to end the watch of a connection that it has lost.
 ///
 /// It connects to the same address, without asking Sentinel, and then retries its transaction on that connection. A replica
@@ -285,49 +287,43 @@ fn has_bypassed_sentinel(session: &Session, command: &Command) -> bool {
 ///
 /// Any channel may be named, because clients have their own, but only the events of Sentinel are published on that port.
 fn is_discovery(session: &Session, command: &Command, args: Args<'_>) -> bool {
-    match command.name {
-        "echo" | "info" | "ping" | "punsubscribe" | "role" | "sentinel" | "unsubscribe" => true,
-        // Clients ignore an unknown subcommand, but give up after `NOAUTH`.
-        "client" => find_subcommand("CLIENT", &args[1])
-            .is_none_or(|row| ["GETNAME", "ID", "SETINFO", "SETNAME"].contains(&row.name)),
-        "psubscribe" | "subscribe" => {
-            session.subscriptions() + args.from(1).len() <= sentinel_port::OPEN_SUBSCRIPTIONS_MAX
-                && args.iter().all(|name| name.len() <= sentinel_port::OPEN_CHANNEL_LEN_MAX)
-        }
-        _ => false,
+    if command.has(Flag::Subscribes) {
+        return command.has(Flag::Discovery)
+            && session.subscriptions() + args.from(1).len() <= sentinel_port::OPEN_SUBSCRIPTIONS_MAX
+            && args.iter().all(|name| name.len() <= sentinel_port::OPEN_CHANNEL_LEN_MAX);
     }
+    // Clients ignore an unknown subcommand, but give up after `NOAUTH`.
+    let is_about_itself = || {
+        find_subcommand("CLIENT", &args[1])
+            .is_none_or(|row| ["GETNAME", "ID", "SETINFO", "SETNAME"].contains(&row.name))
+    };
+    command.has(Flag::Discovery) && (command.name != "client" || is_about_itself())
 }
 
 /// `CLIENT UNPAUSE`, and what a new connection sends before it.
 fn passes_pause(command: &Command, args: Args<'_>) -> bool {
     command.needs == Right::Anyone
-        || command.name == "select"
+        || command.has(Flag::PassesPause)
         || command.name == "client" && ["UNPAUSE", "SETINFO", "SETNAME"].iter().any(|word| is(&args[1], word))
 }
 
 /// Whether a command waits during `CLIENT PAUSE … WRITE`.
 fn may_write(session: &Session, command: &Command) -> bool {
-    let writes =
-        |command: &Command| command.needs == Right::Writer || command.writes() || command.name == "function";
+    let writes = |command: &Command| {
+        command.needs == Right::Writer || command.writes() || command.has(Flag::PausedAsWrite)
+    };
     match &session.queue {
         Some(queue) => {
-            command.name == "exec"
-                && queue.commands.iter().filter_map(|args| find(&args.args()[0])).any(writes)
+            command.is_exec() && queue.commands.iter().filter_map(|args| find(&args.args()[0])).any(writes)
         }
         None => writes(command),
     }
 }
 
-fn may_listen(command: &Command) -> bool {
-    ["ping", "quit", "reset"].contains(&command.name)
-        || command.group == "pubsub" && command.name.ends_with("subscribe")
-}
-
 /// Refuses commands that only a primary runs, even if they would change nothing.
 fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let (shared, session) = (control.shared, &*control.session);
-    let serves_data =
-        || command.reads_keys() || SERVE_DATA.contains(&command.name) || command.group == "pubsub";
+    let serves_data = || command.reads_keys() || command.has(Flag::ServesData) || command.has(Flag::PubSub);
     if shared.node.was_removed() && serves_data() {
         return Err(routing::redirect(shared, command, args)
             .unwrap_or_else(|| Fail::Text(format!("LOADING {REMOVED}").into())));
@@ -337,7 +333,7 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
     }
     // Its client would take old values for those of the primary.
     let is_deposed = || !session.reads_replica && session.client.expects_primary.load(Ordering::Relaxed);
-    if command.writes() || (command.reads_keys() || command.name == "exec") && is_deposed() {
+    if command.writes() || (command.reads_keys() || command.is_exec()) && is_deposed() {
         return Err(routing::to_primary(shared, command, args));
     }
     // Redirect a script that may write before it starts: its first write is too late for `MOVED`.

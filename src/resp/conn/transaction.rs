@@ -16,6 +16,7 @@ use crate::{
         command::{
             admin::waiting,
             control::Control,
+            flag::Flag,
             import_batch,
             keys::{Afterwards, Keys, Mode, QueueRole},
             listing,
@@ -60,7 +61,7 @@ pub fn refused(session: &mut Session, args: Args<'_>, fail: Fail) -> Fail {
 
 /// Whether a command runs at once even after `MULTI`.
 pub fn runs_at_once(command: &Command) -> bool {
-    matches!(command.run, Run::Transaction(_)) || ["quit", "reset"].contains(&command.name)
+    matches!(command.run, Run::Transaction(_)) || command.has(Flag::NeverQueued)
 }
 
 /// Keeps a command for `EXEC`.

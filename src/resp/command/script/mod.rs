@@ -29,6 +29,6 @@ pub const COMMANDS: &[Command] = commands! {
     "evalsha_ro" -3 KeySpec::Counted { at: 2, step: 1 } => Read, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a script that only reads, by its digest.";
     "fcall" -3 KeySpec::Counted { at: 2, step: 1 } => Change, "scripting" "7.0.0" [NoScript Stale SkipMonitor NoMandatoryKeys MayWrite] Run::Script, "Runs a function as one transaction.";
     "fcall_ro" -3 KeySpec::Counted { at: 2, step: 1 } => Read, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a function that only reads.";
-    "function" -2 NO_KEYS, "scripting" "7.0.0" [NoScript] Run::Waits(function::function), "Loads, lists and deletes libraries of functions.";
+    "function" -2 NO_KEYS, "scripting" "7.0.0" [NoScript PausedAsWrite ServesData] Run::Waits(function::function), "Loads, lists and deletes libraries of functions.";
     "script" -2 NO_KEYS, "scripting" "2.6.0" [NoScript NoData] Run::Server(cache::script), "Loads, finds, forgets and ends scripts.";
 };

@@ -5,6 +5,7 @@ use crate::{
     net::budget::Share,
     node::{Entry, Key, Pins},
     resp::{
+        acl::category::Categories,
         command::{key_spec::KeyUse, renaming::find_as, row::Command, table::find},
         fail::{Done, Fail, NO_MEMORY},
         wire::request::{Args, Parser},
@@ -28,11 +29,10 @@ pub(super) struct Loaded {
 
 /// Whether a command usually needs the values of its keys. A wrong guess costs only time.
 fn needs_values(command: &Command) -> bool {
-    match (command.group, command.uses.last()) {
-        ("generic", _) | ("string", Some(KeyUse::Inspect | KeyUse::MayChange)) => false,
-        (_, used) => {
-            !matches!(used, None | Some(KeyUse::Create | KeyUse::Replace | KeyUse::Delete | KeyUse::Channel))
-        }
+    match command.uses.last() {
+        None | Some(KeyUse::Create | KeyUse::Replace | KeyUse::Delete | KeyUse::Channel) => false,
+        Some(KeyUse::Inspect | KeyUse::MayChange) if command.categories.contains(Categories::STRING) => false,
+        Some(_) => !command.categories.contains(Categories::KEYSPACE),
     }
 }
 
