@@ -2,14 +2,47 @@
 
 use std::sync::Arc;
 
-use axum::{extract::Request, http::Method, response::Response};
+use axum::{
+    extract::{Extension, Request},
+    http::Method,
+    response::Response,
+};
 use futures_util::future::BoxFuture;
 
-use super::{App, message::error::Dialect};
-use crate::{node::access::Right, service::call::Kind};
+use super::{
+    App, Shared,
+    message::error::{Dialect, Result},
+};
+use crate::{
+    node::access::{Pass, Right},
+    service::{call::Kind, local::Pending},
+};
 
 /// A handler of axum. Its future does nothing before it is polled.
 pub(super) type Handler = fn(Request, Arc<App>) -> BoxFuture<'static, Response>;
+
+/// A handler whose reply comes with its durability barrier. `Arguments` only tells the implementations apart.
+#[diagnostic::on_unimplemented(message = "the handler of a write must return `Result<Pending<Response>>`")]
+pub(super) trait WriteHandler<Arguments> {}
+
+impl<H, F> WriteHandler<Request> for H
+where
+    H: Fn(Shared, Request) -> F,
+    F: Future<Output = Result<Pending<Response>>>,
+{
+}
+
+impl<H, F> WriteHandler<(Pass, Request)> for H
+where
+    H: Fn(Shared, Extension<Pass>, Request) -> F,
+    F: Future<Output = Result<Pending<Response>>>,
+{
+}
+
+/// Returns its argument, and compiles only for a [`WriteHandler`].
+pub(super) fn write_handler<H: WriteHandler<A>, A>(handler: H) -> H {
+    handler
+}
 
 /// A row of the table.
 pub(super) struct Route {

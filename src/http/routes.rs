@@ -1,7 +1,7 @@
 //! All endpoints, one row each. The router, `/openapi.json` and `docs/http.md` are made from the rows.
 //!
-//! A handler refuses unknown parameters (`Query::parse`). A handler that writes passes its `Written` to `headers::put_written`.
-//! The layer `dispatch` then holds the reply until the write has reached its levels.
+//! A handler refuses unknown parameters (`Query::parse`). The handler of a `Write` returns a `Pending` reply, usually from
+//! `headers::put_written`. The layer `dispatch` then holds the reply until the write has reached its levels.
 
 use axum::{extract::Request as HttpRequest, http::Method, response::Response};
 
@@ -11,7 +11,7 @@ use super::{
         replication, snapshots, stats, status, zone_routes,
     },
     api::{batch, compat, explain, listing, updates, values, watch},
-    endpoint::{Group, Policy, Route, Subject, Timeout},
+    endpoint::{Group, Policy, Route, Subject, Timeout, write_handler},
     message::{
         error::{Dialect, Result},
         json::json_reply,
@@ -27,6 +27,15 @@ use crate::{
     service::call::Kind,
 };
 
+macro_rules! handler {
+    (Write $handler:path) => {
+        write_handler($handler)
+    };
+    ($kind:ident $handler:path) => {
+        $handler
+    };
+}
+
 macro_rules! routes {
     ($([$group:ident] $($method:ident $path:expr, $kind:ident $subject:ident $needs:ident $errors:ident $timeout:ident $handler:path,
         [$($parameter:ident)*] [$($body:ident)?] [$($status:literal $reply:ident)*], $($name:ident)? $summary:literal $example:literal;)*)*) => {
@@ -36,7 +45,7 @@ macro_rules! routes {
             method: Method::$method,
             path: $path,
             policy: Policy { kind: Kind::$kind, subject: Subject::$subject, needs: Right::$needs, errors: Dialect::$errors, timeout: Timeout::$timeout },
-            handler: |request, app| axum::handler::Handler::call($handler, request, app),
+            handler: |request, app| axum::handler::Handler::call(handler!($kind $handler), request, app),
             parameters: &[$(stringify!($parameter)),*],
             body: concat!($(stringify!($body))?),
             replies: &[$(($status, stringify!($reply))),*],

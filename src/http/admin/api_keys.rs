@@ -20,6 +20,7 @@ use crate::{
         text::percent_decoded,
     },
     replies::node::{ApiKey, ApiKeys, CreatedKey},
+    service::local::{Effect, Pending},
 };
 
 /// The longest body, which is far more than a name and a prefix need.
@@ -42,7 +43,11 @@ pub(crate) async fn list(State(app): Shared) -> Result<Response> {
     Ok(json_reply(json!(ApiKeys { keys })))
 }
 
-pub(crate) async fn add(State(app): Shared, by: Extension<Pass>, request: Request) -> Result<Response> {
+pub(crate) async fn add(
+    State(app): Shared,
+    by: Extension<Pass>,
+    request: Request,
+) -> Result<Pending<Response>> {
     let (parts, body) = request.into_parts();
     let received = app.bodies.read(&parts, body, BODY_MAX, app.settings.body_deadline).await?;
     let wanted: Wanted = serde_json::from_slice(crate::http::message::json::json_bytes(&received.bytes)?).map_err(|e| {
@@ -57,19 +62,21 @@ pub(crate) async fn add(State(app): Shared, by: Extension<Pass>, request: Reques
     share(&app, &barrier).await?;
     let mut response = json_reply(json!(CreatedKey { name, role, key }));
     *response.status_mut() = StatusCode::CREATED;
-    response.extensions_mut().insert(barrier);
-    Ok(response)
+    Ok(Pending { reply: response, effect: Effect::Mixed, barrier: Some(barrier) })
 }
 
-pub(crate) async fn revoke(State(app): Shared, by: Extension<Pass>, request: Request) -> Result<Response> {
+pub(crate) async fn revoke(
+    State(app): Shared,
+    by: Extension<Pass>,
+    request: Request,
+) -> Result<Pending<Response>> {
     let name = request.uri().path().strip_prefix("/v1/api-keys/").unwrap_or_default();
     let name = percent_decoded(name).and_then(|name| String::from_utf8(name).ok());
     let name = name.ok_or_else(|| Error::invalid("the name of a key must be percent-encoded UTF-8"))?;
     let barrier = app.node.revoke_key(&name, &by.grant().name)?;
     share(&app, &barrier).await?;
-    let mut response = json_reply(json!({ "revoked": name }));
-    response.extensions_mut().insert(barrier);
-    Ok(response)
+    let reply = json_reply(json!({ "revoked": name }));
+    Ok(Pending { reply, effect: Effect::Mixed, barrier: Some(barrier) })
 }
 
 /// Sends the changed keys to the other replica sets of the cluster. A set that does not answer asks for them later.

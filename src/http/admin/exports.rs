@@ -24,6 +24,7 @@ use crate::{
         error::Result as NodeResult,
         export::{ExportName, NAME_DEFAULT},
     },
+    service::local::{Effect, Pending},
 };
 
 /// The body of `POST /save` and `POST /load`.
@@ -57,19 +58,21 @@ pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Respons
     })))
 }
 
-pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let named = named_file(&app, request).await?;
     let name = ExportName::parse(named.as_deref().unwrap_or(NAME_DEFAULT))?;
     if let Some(members) = &app.members {
         members.own().check_export(name.clone(), named.is_none()).await?;
     }
     let loaded = app.node.load(name).await?;
-    Ok(json_reply(json!({
+    let reply = json_reply(json!({
         "status": "ok",
         "message": "loaded",
         "keys": loaded.keys,
         "expired_skipped": loaded.expired_skipped,
-    })))
+    }));
+    // The load has waited for its own writes.
+    Ok(Pending { reply, effect: Effect::Mixed, barrier: None })
 }
 
 /// The file that the request names, if any.

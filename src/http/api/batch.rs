@@ -75,7 +75,7 @@ enum Kind {
     Touch,
 }
 
-pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let database = Query::parse(request.uri().query(), &["db"])?.database()?;
     let (mut parts, body) = request.into_parts();
     let durability = headers::durability(&parts.headers)?;
@@ -109,12 +109,11 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Response
         Ok(share
             .hold(json!({ "results": Vec::from_iter(results.into_iter().map(outcome_json)) }).to_string()))
     };
-    let mut response = json_text(run_for(len, json).await?);
-    response.extensions_mut().insert(pending.effect);
-    if let Some(barrier) = pending.barrier {
-        response.extensions_mut().insert(barrier);
-    }
-    Ok(response)
+    Ok(Pending {
+        reply: json_text(run_for(len, json).await?),
+        effect: pending.effect,
+        barrier: pending.barrier,
+    })
 }
 
 fn ops<'de, D: Deserializer<'de>>(json: D) -> Result<(usize, Vec<NodeResult<Op>>), D::Error> {

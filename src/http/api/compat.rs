@@ -42,7 +42,7 @@ use crate::{
     },
     service::{
         call::{BYTES, JSON, TEXT},
-        local::Effect,
+        local::{Effect, Pending},
     },
 };
 
@@ -80,7 +80,7 @@ struct Set {
     expiry: Expiry,
 }
 
-pub(crate) async fn set_by_query(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn set_by_query(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let query = Query::parse(request.uri().query(), &["key", "key64", "value", "value64", "ttl"])?;
     let (value, content_type) = query_value(&query)?;
     let entry = Set {
@@ -90,13 +90,13 @@ pub(crate) async fn set_by_query(State(app): Shared, request: Request) -> Result
         expiry: query.text("ttl")?.map_or(Ok(Expiry::Never), parse_ttl)?,
     };
     check_key(request.extensions(), 0, &entry.key)?;
-    let mut response = store(&app, request.headers(), entry).await?;
+    let mut pending = store(&app, request.headers(), entry).await?;
     // Names the method that clients should use for writes.
-    response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
-    Ok(response)
+    pending.reply.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
+    Ok(pending)
 }
 
-pub(crate) async fn set_by_body(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn set_by_body(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     Query::parse(request.uri().query(), &[])?;
     let (parts, body) = request.into_parts();
     let limit = body_len_max(&app.node);
@@ -129,7 +129,7 @@ pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response
     Ok(response)
 }
 
-pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &["key", "key64"])?;
     let key = if parts.uri.query().is_some_and(|query| !query.is_empty()) {
@@ -142,15 +142,14 @@ pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Respo
     check_key(&parts.extensions, 0, &key)?;
     let level = headers::durability(&parts.headers)?;
     let deleted = app.node.delete(&key, Condition::Always, level).await?;
-    let mut response = json_reply(json!({ "status": "ok", "deleted": deleted.is_some() }));
-    match deleted {
-        Some(written) => headers::put_written(&mut response, &written, &app.node),
-        None => drop(response.extensions_mut().insert(Effect::Read)),
-    }
-    Ok(response)
+    let reply = json_reply(json!({ "status": "ok", "deleted": deleted.is_some() }));
+    Ok(match deleted {
+        Some(written) => headers::put_written(reply, &written, &app.node),
+        None => Pending { reply, effect: Effect::Read, barrier: None },
+    })
 }
 
-async fn store(app: &App, request: &axum::http::HeaderMap, set: Set) -> Result<Response> {
+async fn store(app: &App, request: &axum::http::HeaderMap, set: Set) -> Result<Pending<Response>> {
     let written = app
         .node
         .put(&Put {
@@ -174,9 +173,9 @@ async fn store(app: &App, request: &axum::http::HeaderMap, set: Set) -> Result<R
     fields.insert("ttl".into(), ttl);
     fields.insert("durability".into(), level_name(written.level).into());
     let body = Body::from(Value::Object(fields).to_string());
-    let mut response = values::put_reply(app, reply(StatusCode::OK, body), &written);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-    Ok(response)
+    let mut pending = values::put_reply(app, reply(StatusCode::OK, body), &written);
+    pending.reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(pending)
 }
 
 fn parse_set(bytes: &[u8]) -> NodeResult<Set> {

@@ -27,6 +27,7 @@ use crate::{
         store::search::Search,
         text::decode64,
     },
+    service::local::{Effect, Pending},
 };
 
 /// Default number of keys in a page.
@@ -64,15 +65,15 @@ impl<'a> Page<'a> {
     }
 }
 
-pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let query = Query::parse(request.uri().query(), &PARAMETERS)?;
     let search = search_of(&query)?;
     check_key(request.extensions(), search.database, &search.prefix)?;
     if query.bytes("key").is_some() {
         let found = app.node.peek_in(search.prefix()).await?.filter(|entry| search.matches(entry));
-        return Ok(json_reply(
-            json!({ "keys": Vec::from_iter(found.map(|entry| about(&app, &entry))), "cursor": null }),
-        ));
+        let keys = Vec::from_iter(found.map(|entry| about(&app, &entry)));
+        let reply = json_reply(json!({ "keys": keys, "cursor": null }));
+        return Ok(Pending { reply, effect: Effect::Read, barrier: None });
     }
     let page = query.text("cursor")?.map(Page::parse).transpose()?;
     let run = app.edge.ids.run();
@@ -93,9 +94,8 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
     };
     let keys: Vec<Value> =
         found.entries.into_iter().map(|entry| about(&app, &app.node.shown(entry))).collect();
-    let mut response = json_reply(json!({ "keys": keys, "cursor": next }));
-    response.extensions_mut().insert(barrier);
-    Ok(response)
+    let reply = json_reply(json!({ "keys": keys, "cursor": next }));
+    Ok(Pending { reply, effect: Effect::Read, barrier: Some(barrier) })
 }
 
 fn search_of(query: &Query) -> NodeResult<Search> {

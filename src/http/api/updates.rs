@@ -20,10 +20,13 @@ use crate::{
         Condition,
         error::{Code, Error},
     },
-    service::call::{TEXT, UNCONDITIONAL},
+    service::{
+        call::{TEXT, UNCONDITIONAL},
+        local::Pending,
+    },
 };
 
-pub(crate) async fn touch(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn touch(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let (query, named) = Named::of(&request, &["db", "ttl", "expires_at"])?;
     if query.bytes("ttl").or(query.bytes("expires_at")).is_none() {
         return Err(Error::invalid("the query needs ttl or expires_at; ttl=none removes the TTL").into());
@@ -35,7 +38,7 @@ pub(crate) async fn touch(State(app): Shared, request: Request) -> Result<Respon
     Ok(put_reply(&app, reply(StatusCode::NO_CONTENT, Body::empty()), &written))
 }
 
-pub(crate) async fn increment(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn increment(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let (query, named) = Named::of(&request, &["db", "by", "ttl", "expires_at"])?;
     let by = query
         .text("by")?

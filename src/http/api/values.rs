@@ -36,6 +36,7 @@ use crate::{
         expiry::{parse_expires_at, parse_ttl},
         store::page::Paging,
     },
+    service::local::Pending,
 };
 
 #[expect(
@@ -60,7 +61,10 @@ pub(crate) async fn head(State(app): Shared, request: Request) -> Result<Respons
 }
 
 #[expect(clippy::manual_async_fn, reason = "as for `get`")]
-pub(crate) fn put(State(app): Shared, request: Request) -> impl Future<Output = Result<Response>> + Send {
+pub(crate) fn put(
+    State(app): Shared,
+    request: Request,
+) -> impl Future<Output = Result<Pending<Response>>> + Send {
     async move {
         let (query, named) = Named::of(&request, &["db", "ttl", "expires_at", "keepttl"])?;
         let expiry = expiry(&query, &app.node)?;
@@ -94,16 +98,14 @@ async fn store(app: &App, named: &Named, expiry: Expiry, parts: &Parts, body: Bo
     Ok(app.node.put_in(named.database, &Put { value: received.bytes.clone(), ..put }).await?)
 }
 
-pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Response> {
+pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let (_, named) = Named::of(&request, &["db"])?;
     let (map, mut versions) = (request.headers(), Vec::new());
     let (condition, level) = (conditional::of_write(map, &mut versions)?, headers::durability(map)?);
     let Some(written) = app.node.delete_in(named.key(), condition, level).await? else {
         return Err(Error::key_not_found().into());
     };
-    let mut response = reply(StatusCode::NO_CONTENT, Body::empty());
-    headers::put_written(&mut response, &written, &app.node);
-    Ok(response)
+    Ok(headers::put_written(reply(StatusCode::NO_CONTENT, Body::empty()), &written, &app.node))
 }
 
 /// The reply to a read of `found`: evaluates the conditions of the request, and uses a form that the client accepts.
@@ -158,10 +160,9 @@ fn judged(app: &App, request: &HeaderMap, found: Option<Entry>) -> Result<Judged
 }
 
 /// The reply to a write, with its version and durability.
-pub(crate) fn put_reply(app: &App, mut response: Response, written: &Written) -> Response {
+pub(crate) fn put_reply(app: &App, mut response: Response, written: &Written) -> Pending<Response> {
     response.headers_mut().insert(header::ETAG, representation::etag(written.seq, None));
-    headers::put_written(&mut response, written, &app.node);
-    response
+    headers::put_written(response, written, &app.node)
 }
 
 /// The key in the path of a request, and its database.

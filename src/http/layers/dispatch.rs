@@ -9,7 +9,7 @@ use std::{
 use axum::{
     body::{Body, Bytes, HttpBody},
     extract::Request,
-    http::{HeaderValue, StatusCode, header, request::Parts},
+    http::{HeaderValue, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use percent_encoding::{CONTROLS, utf8_percent_encode};
@@ -30,19 +30,18 @@ use crate::{
             error::Failure,
             headers,
             json::{body_key, body_len_max},
+            pending,
             query::Query,
         },
     },
     name::header::NO_PAST_VALUES,
     node::{
-        AckBarrier, Written,
         access::{Pass, Right},
         error::{Code, Error, Result},
     },
     service::{
         call::{Admission, Context, Kind},
         forward::{self, Hop},
-        local::{Effect, Pending},
         routing::{Route, Target},
     },
 };
@@ -117,7 +116,7 @@ async fn here(
     let (writes, staleness) = (cx.kind.changes_state(), app.node.staleness());
     let work = pin!(async {
         let Ok(reply) = handler.await;
-        Ok(pending(reply, writes))
+        Ok(pending::of(reply, writes))
     });
     let mut response = app.service.run_local(cx, admission.as_ref(), work).await?;
     let (status, map) = (response.status(), response.headers_mut());
@@ -135,23 +134,9 @@ async fn here(
 /// Reports how many nodes have a write, if its client asked for a consistency level.
 fn put_acks(app: &App, cx: Context, response: &mut Response) {
     if cx.kind.changes_state() && cx.consistency.is_some() && response.status().is_success() {
-        let acks = app.service.acks(cx, response.extensions().get::<Written>().is_some());
+        let acks = app.service.acks(cx, pending::is_single_write(response));
         response.headers_mut().extend(acks.map(|acks| (headers::ACKS, acks)));
     }
-}
-
-/// Builds the pending reply from the extensions in which the handler reports what it did.
-fn pending(reply: Response, writes: bool) -> Pending<Response> {
-    let (said, status) = (reply.extensions(), reply.status());
-    if let Some(written) = said.get::<Written>() {
-        return Pending { effect: Effect::Wrote, barrier: Some(written.barrier), reply };
-    }
-    let effect = match said.get::<Failure>() {
-        Some(Failure(error)) => Effect::of_error(error),
-        None if !status.is_success() && status != StatusCode::NOT_MODIFIED => Effect::None,
-        None => said.get().copied().unwrap_or(if writes { Effect::Mixed } else { Effect::Read }),
-    };
-    Pending { effect, barrier: said.get::<AckBarrier>().copied(), reply }
 }
 
 /// Answers here or forwards, and retries if the key moves meanwhile.

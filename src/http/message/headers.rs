@@ -18,7 +18,10 @@ use crate::{
         error::{Code, Error, Result},
         level_name,
     },
-    service::call::{BYTES, Consistency, Seq},
+    service::{
+        call::{BYTES, Consistency, Seq},
+        local::{Effect, Pending},
+    },
 };
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
@@ -165,10 +168,9 @@ pub(crate) fn accepts(request: &HeaderMap, media_type: &str) -> bool {
         .any(|part| part.split(';').next().is_some_and(|media| media.trim().eq_ignore_ascii_case(media_type)))
 }
 
-/// Adds the LSN and the durability of a write. The layer `dispatch` holds the reply until that durability is reached.
-pub(crate) fn put_written(response: &mut Response, written: &Written, node: &Node) {
-    response.extensions_mut().insert(*written);
-    let map = response.headers_mut();
+/// Adds the LSN and the durability of a write to its reply, which then waits for that durability.
+pub(crate) fn put_written(mut reply: Response, written: &Written, node: &Node) -> Pending<Response> {
+    let map = reply.headers_mut();
     let seq = match Seq::of(node, written.seq) {
         Seq { lsn, set: None } => HeaderValue::from(lsn),
         seq => HeaderValue::try_from(seq.to_string()).expect("digits are valid"),
@@ -176,6 +178,7 @@ pub(crate) fn put_written(response: &mut Response, written: &Written, node: &Nod
     map.insert(SEQ, seq);
     map.insert(DURABILITY, HeaderValue::from_static(level_name(written.level)));
     put_deadline(map, written.deadline, node);
+    Pending { reply, effect: Effect::Wrote, barrier: Some(written.barrier) }
 }
 
 /// Adds the headers of a reply with the bytes of a value.

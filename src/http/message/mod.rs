@@ -4,6 +4,7 @@ pub(super) mod body;
 pub(super) mod error;
 pub(super) mod headers;
 pub(super) mod json;
+pub(super) mod pending;
 pub(super) mod query;
 pub(super) mod representation;
 
