@@ -26,6 +26,7 @@ use tokio::{
 
 use super::crash_test::server::{Server, peer_flags};
 use crate::{
+    name::header::MAP_ONLY,
     node::{
         directory::create_dirs,
         error::{Code, Error, Result},
@@ -307,7 +308,8 @@ impl LocalNode {
 
     async fn get(&self, target: &str) -> Result<String, String> {
         let fetch = async {
-            let request = Request::get(target).body(empty()).expect("a valid request");
+            // Otherwise a status waits for the sets that are not started yet.
+            let request = Request::get(target).header(MAP_ONLY, "1").body(empty()).expect("a valid request");
             let (head, body) = self.client.send(request).await.map_err(|e| e.to_string())?.into_parts();
             let body =
                 Limited::new(body, REPLY_LEN_MAX).collect().await.map_err(|e| e.to_string())?.to_bytes();

@@ -17,7 +17,7 @@ use super::{
     random::Random,
     server::{Server, peer_flags},
 };
-use crate::replies::cluster::Status;
+use crate::{name::header::MAP_ONLY, replies::cluster::Status};
 
 /// Ports below the ephemeral ones. Another program could get an ephemeral port while its node is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
@@ -254,5 +254,7 @@ fn name(node: usize) -> String {
 }
 
 fn ask(address: SocketAddr, method: &str, target: &str) -> Option<emberkeep_client::http1::Reply> {
-    Connection::open(address, ANSWER_MAX).ok()?.request(method, target, &[], b"").ok()
+    // Otherwise the status of a restarted node waits for the other sets.
+    let headers = [(MAP_ONLY, "1")];
+    Connection::open(address, ANSWER_MAX).ok()?.request(method, target, &headers, b"").ok()
 }
