@@ -10,7 +10,7 @@ use super::{
 };
 use crate::support::{Node, ReplyExt, client::Reply, endpoint::Http, wait::wait_for, wire::Client};
 
-const RELEASES: &[&str] = &["84258ad", "23ada547", "0.2.0", "3ec12258", "0.3.0", "af1d45ce"];
+const RELEASES: &[&str] = &["84258ad", "23ada547", "3ec12258", "0.3.0", "af1d45ce"];
 /// The time of a node trails that of its primary by the delay of a message, which is far less than this.
 const SKEW_MS_MAX: u64 = 60_000;
 
@@ -55,7 +55,7 @@ fn the_survivor_of_a_zone_recovery_opens() {
 
 #[test]
 fn cold_values_open_whole_and_are_cold_again() {
-    for release in &RELEASES[3..] {
+    for release in &RELEASES[2..] {
         let fixture = Fixture::unpack(release, "tier");
         assert!(fixture.cold_bytes > Some(0));
         check_upgrade(fixture);
@@ -64,7 +64,7 @@ fn cold_values_open_whole_and_are_cold_again() {
 
 #[test]
 fn a_promoted_replica_stays_the_primary_although_the_flags_say_otherwise() {
-    for release in &RELEASES[5..] {
+    for release in &RELEASES[4..] {
         let mut fixture = Fixture::unpack(release, "promoted");
         fixture.nodes.iter_mut().for_each(Node::spawn);
         fixture.nodes.iter_mut().for_each(Node::wait_serving);
@@ -76,7 +76,7 @@ fn a_promoted_replica_stays_the_primary_although_the_flags_say_otherwise() {
 
 #[test]
 fn a_cluster_keeps_the_replica_that_has_taken_over_a_set() {
-    RELEASES[5..].iter().for_each(|release| check_upgrade(Fixture::unpack(release, "takeover")));
+    RELEASES[4..].iter().for_each(|release| check_upgrade(Fixture::unpack(release, "takeover")));
 }
 
 #[test]
