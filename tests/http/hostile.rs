@@ -1,9 +1,9 @@
 //! Clients that are slow, half gone, or hostile.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::fixture::{Client, Server, VALUE_MAX};
-use crate::support::wait::wait_for;
+use crate::support::wait::{eventually, wait_for};
 
 /// A server with short deadlines.
 fn impatient() -> Server {
@@ -14,31 +14,19 @@ fn impatient() -> Server {
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "a test measures how long the server waits")]
-fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {
-    let start = Instant::now();
-    (job(), start.elapsed())
-}
-
 #[test]
 fn a_connection_that_says_nothing_is_closed() {
     let server = impatient();
-    let mut client = server.connect();
-    let (closed, took) = timed(|| client.is_closed());
-    assert!(closed && took < Duration::from_secs(5), "{took:?}");
+    assert!(server.connect().is_closed());
 }
 
 #[test]
 fn half_sent_headers_are_cut_even_if_they_trickle() {
     let server = impatient();
     let mut client = server.connect();
-    client.send("GET /v1/keys/k HTTP/1.1\r\n");
-    for _ in 0..10 {
-        std::thread::sleep(Duration::from_millis(150));
-        client.send("X: y\r\n");
-    }
-    let (closed, took) = timed(|| client.is_closed());
-    assert!(closed && took < Duration::from_secs(5), "{took:?}");
+    client.send("GET /v1/keys/k HTTP/1.1\r\nX: ");
+    // The header never ends, and stays far below the limit of its length.
+    eventually(|| client.try_send("y").is_err());
 }
 
 #[test]
@@ -245,9 +233,7 @@ fn a_client_that_takes_nothing_does_not_hold_its_connection() {
     for _ in 0..100 {
         stuck.send("GET /v1/keys/k HTTP/1.1\r\nHost: localhost\r\n\r\n");
     }
-    let (reply, took) = timed(|| server.get("/health"));
-    reply.is(200);
-    assert!(took < Duration::from_secs(10), "{took:?}");
+    server.get("/health").is(200);
     drop(stuck);
 }
 

@@ -1,7 +1,7 @@
 //! Replica sets of real processes on bad disks and slow links, and under ordinary operations. One fault at a time:
 //!
 //! * The replies of the Redis port are linearizable.
-//! * While a healthy majority exists, writes resume within 5 s.
+//! * While a healthy majority exists, writes resume although the fault lasts.
 //! * While they do not, no node is healthy after 10 s.
 //! * No node's verdict disagrees for 10 s with the outcome of writes through it.
 //!
@@ -20,9 +20,10 @@ use self::{
     counter::Counter,
     hosts::{Hosts, PATIENCE, ask},
 };
-use crate::support::{Node, ReplyExt, book::noise, faults::others, size::number};
+use crate::support::{Node, ReplyExt, book::noise, faults::others, size::number, wait::TIMEOUT};
 
-const RESUME_MAX: Duration = Duration::from_secs(5);
+/// How long one request waits. That writes resume within 5 s is checked in virtual time, by `simulation::availability`.
+const REPLY_MAX: Duration = Duration::from_secs(5);
 const TELL_MAX: Duration = Duration::from_secs(10);
 /// The memory that the documentation plans in addition to the memory limit.
 const PLANNED_BYTES: u64 = 200 << 20;
@@ -117,9 +118,9 @@ fn the_disk_of_the_primary_hangs(set: &mut Hosts, primary: usize) {
     let _frozen = set[primary].disk().freeze();
     let address = set[primary].at;
     let stuck = thread::spawn(move || ask(address, "PUT", "/v1/keys/probe", b"", TELL_MAX));
-    set.writer(RESUME_MAX, "writes resume beside a frozen disk", &others(primary));
+    set.writer(TIMEOUT, "writes resume beside a frozen disk", &others(primary));
     assert!(stuck.join().unwrap().is_some(), "a write waits for the frozen disk");
-    assert!(ask(set[primary].at, "GET", "/v1/keys/probe", b"", RESUME_MAX).is_some(), "a read waits for it");
+    assert!(ask(set[primary].at, "GET", "/v1/keys/probe", b"", REPLY_MAX).is_some(), "a read waits for it");
     set.tells(&ALL, "has not completed a write");
     set.within(TELL_MAX, "it names the new primary", || {
         set.health(primary).contains("\"follows ").then_some(())
@@ -130,7 +131,7 @@ fn most_disks_hang(set: &mut Hosts, primary: usize) {
     let frozen = others(primary).map(|node| set[node].disk().freeze());
     set.tells(&ALL, "only 1 of the 3 nodes can store writes");
     drop(frozen);
-    set.writer(RESUME_MAX, "writes resume after a thaw", &ALL);
+    set.writer(TIMEOUT, "writes resume after a thaw", &ALL);
 }
 
 fn the_disk_of_the_primary_is_full(set: &mut Hosts, primary: usize) {
@@ -138,10 +139,10 @@ fn the_disk_of_the_primary_is_full(set: &mut Hosts, primary: usize) {
     let mut put = |node| {
         // A snapshot may have freed some space.
         set[primary].disk().fill();
-        set.put(node, &noise(random.next(), 256 << 10), RESUME_MAX)
+        set.put(node, &noise(random.next(), 256 << 10), REPLY_MAX)
     };
     while put(primary) {}
-    let next = set.writer(RESUME_MAX, "writes resume beside a full disk", &others(primary));
+    let next = set.writer(TIMEOUT, "writes resume beside a full disk", &others(primary));
     // Until the old primary, a follower now, has used up the room that it keeps for deletes.
     while set.json(next, "/cluster/status")["nodes"][primary]["state"] != "broken" {
         (0..8).for_each(|_| assert!(put(next)));
@@ -156,7 +157,7 @@ fn most_disks_are_full(set: &mut Hosts, primary: usize) {
     let mut random = Random::new(4);
     let mut put = || {
         others(primary).into_iter().for_each(|node| set[node].disk().fill());
-        ask(set[primary].at, "PUT", "/v1/keys/probe", &noise(random.next(), 256 << 10), RESUME_MAX)
+        ask(set[primary].at, "PUT", "/v1/keys/probe", &noise(random.next(), 256 << 10), REPLY_MAX)
             .expect("a write hangs")
             .status
     };
@@ -173,23 +174,22 @@ fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
     let delays: Vec<_> = set.iter().map(|node| node.host().delay(50)).collect();
     set.iter().for_each(|node| node.host().limit(Some(10)));
     thread::sleep(Duration::from_secs(3));
-    set.within(RESUME_MAX, "a write at 200 ms", || set.put(primary, b"", RESUME_MAX).then_some(()));
+    set.within(TIMEOUT, "a write at 200 ms", || set.put(primary, b"", REPLY_MAX).then_some(()));
     // The maximum takes half a minute.
     let value = noise(3, if set.megabytes > 0 { 16 << 20 } else { 4 << 20 });
     assert!(set.put(primary, &value, PATIENCE));
-    set.within(RESUME_MAX, "a write after a long one at 10 Mbit/s", || {
-        set.put(primary, b"after", RESUME_MAX).then_some(())
+    set.within(REPLY_MAX, "a write after a long one at 10 Mbit/s", || {
+        set.put(primary, b"after", REPLY_MAX).then_some(())
     });
     // The next quorum needs both followers, and the link could not carry the value again within the limit.
     let has_it = |node: usize| {
-        ask(set[node].at, "GET", "/v1/keys/probe", b"", RESUME_MAX)
-            .is_some_and(|reply| reply.body == b"after")
+        ask(set[node].at, "GET", "/v1/keys/probe", b"", REPLY_MAX).is_some_and(|reply| reply.body == b"after")
     };
     set.within(PATIENCE, "the slower follower has it too", || ALL.into_iter().all(has_it).then_some(()));
     assert_eq!(set.term(primary), term);
     set.settle();
     set[primary].signal("STOP");
-    set.writer(RESUME_MAX, "a failover at 200 ms", &others(primary));
+    set.writer(TIMEOUT, "a failover at 200 ms", &others(primary));
     set[primary].signal("CONT");
     set.iter().for_each(|node| node.host().limit(None));
     drop(delays);
@@ -198,14 +198,14 @@ fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
 fn the_primary_hears_nobody(set: &mut Hosts, primary: usize) {
     // Without the acknowledgements of TCP the primary is soon not heard either.
     others(primary).into_iter().for_each(|node| set[primary].host().is_deaf_to(set[node].host()));
-    set.writer(RESUME_MAX, "writes resume beside a deaf primary", &others(primary));
+    set.writer(TIMEOUT, "writes resume beside a deaf primary", &others(primary));
     set.tells(&[primary], "1 of its 3 nodes answer");
     set[primary].host().hears_all();
 }
 
 fn the_primary_is_paused(set: &mut Hosts, primary: usize) {
     set[primary].signal("STOP");
-    set.writer(RESUME_MAX, "writes resume beside a paused primary", &others(primary));
+    set.writer(TIMEOUT, "writes resume beside a paused primary", &others(primary));
     // The counter grows meanwhile.
     thread::sleep(Duration::from_millis(500));
     set[primary].signal("CONT");
@@ -213,7 +213,7 @@ fn the_primary_is_paused(set: &mut Hosts, primary: usize) {
 
 fn the_primary_restarts(set: &mut Hosts, primary: usize) {
     set[primary].kill();
-    set.writer(RESUME_MAX, "writes resume after a kill", &others(primary));
+    set.writer(TIMEOUT, "writes resume after a kill", &others(primary));
     set[primary].spawn();
 }
 
@@ -246,7 +246,7 @@ fn all_addresses_change(set: &mut Hosts, _: usize) {
     set.iter_mut().for_each(Node::spawn);
     let is_loaded = |node| set.json(node, "/stats")["items"].is_u64();
     set.within(PATIENCE, "all nodes have loaded their data", || (0..3).all(is_loaded).then_some(()));
-    set.writer(RESUME_MAX, "writes resume at new addresses", &ALL);
+    set.writer(TIMEOUT, "writes resume at new addresses", &ALL);
 }
 
 fn the_limit_changes(set: &mut Hosts, primary: usize) {
@@ -256,7 +256,7 @@ fn the_limit_changes(set: &mut Hosts, primary: usize) {
             ask(set[others(primary)[0]].at, "PATCH", "/v1/config", body.as_bytes(), PATIENCE).unwrap();
         assert_eq!(reply.status, 200, "{}", reply.text());
         let has_it = |node| set.json(node, "/v1/config")["max_bytes"] == max;
-        set.within(RESUME_MAX, "all nodes have the new limit", || (0..3).all(has_it).then_some(()));
+        set.within(TIMEOUT, "all nodes have the new limit", || (0..3).all(has_it).then_some(()));
     }
 }
 
@@ -265,10 +265,10 @@ fn the_primary_steps_down_again_and_again(set: &mut Hosts, _: usize) {
     for _ in 0..if set.megabytes > 0 { 4 } else { 1 } {
         let primary = set.settle();
         others(primary).into_iter().for_each(|node| set[node].signal("STOP"));
-        assert!(!set.put(primary, b"lost", RESUME_MAX));
+        assert!(!set.put(primary, b"lost", REPLY_MAX));
         set.tells(&[primary], "nothing can be written");
         others(primary).into_iter().for_each(|node| set[node].signal("CONT"));
-        set.writer(RESUME_MAX, "writes resume when the majority is back", &ALL);
+        set.writer(TIMEOUT, "writes resume when the majority is back", &ALL);
         set.settle();
         for node in ALL {
             let resident = set[node].process().memory("RssAnon").unwrap();

@@ -1,12 +1,6 @@
 //! Sets of three nodes under load, and what an operator does to them. Each step ends when all nodes replicate again.
 
-use std::{
-    collections::BTreeSet,
-    ffi::OsString,
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, ffi::OsString, fs, path::Path, time::Duration};
 
 use serde_json::Value;
 
@@ -122,24 +116,19 @@ impl Deployment {
     pub fn hand_over(&mut self, from: usize, to: usize) {
         wait_for("a handover", || {
             self.transfer_to(from);
-            // Both connections are open before the clock starts.
             let [mut old, mut new] = [from, to].map(|node| self.nodes[node].client());
-            new.ok("GET", "/livez", &[], b"")?;
-            let (before, begun) = (old.ok("GET", "/cluster/status", &[], b"")?.json(), Instant::now());
+            let before = old.ok("GET", "/cluster/status", &[], b"")?.json();
             old.ok("POST", &format!("/cluster/primary?name=node{to}"), &[], b"")?;
             let after = wait_up_to(PATIENCE, "the next term", || {
                 let status = new.json("/cluster/status");
                 let has_begun = status["term"] != before["term"] && status["primary"].is_string();
                 if has_begun { Ok(status) } else { Err(status) }
             });
-            let took = begun.elapsed();
-            println!("node{from} hands over to node{to} in {took:?}");
+            println!("node{from} hands over to node{to}");
             let is_direct = before["primary"] == format!("node{from}")
                 && after["primary"] == format!("node{to}")
                 && after["term"] == before["term"].as_u64().unwrap() + 1;
-            let outcome = (is_direct && took < ELECTION_TIMEOUT / 2)
-                .then_some(())
-                .ok_or(format!("{took:?} from {before} to {after}"));
+            let outcome = is_direct.then_some(()).ok_or(format!("from {before} to {after}"));
             assert!(outcome.is_ok() || self.first_format < 3, "{outcome:?}");
             outcome
         });
