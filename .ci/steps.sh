@@ -18,7 +18,9 @@ use_profile() {
   fi
   server=$built/emberkeep
   unit_tests=("${all_tests[@]}" --lib)
-  server_tests=("${all_tests[@]}" --test main)
+  scenarios=("${all_tests[@]}" --test scenarios)
+  # A filter finds its tests in either program.
+  server_tests=("${scenarios[@]}" --test main)
 }
 use_profile dev
 
@@ -125,7 +127,10 @@ step_clippy() { cargo clippy --workspace --all-targets --locked -- -D warnings; 
 step_docs() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
 
 # The one build of the server, which all later steps use.
-step_build() { "${all_tests[@]}" --no-run --quiet; }
+step_build() {
+  "${all_tests[@]}" --no-run --quiet
+  "${scenarios[@]}" --no-run --quiet
+}
 
 # The redis-rs client and the protobuf generator, built here so that no compiler runs beside the steps that use them.
 step_programs() {
@@ -137,6 +142,9 @@ step_programs() {
 
 # The command of the README.
 step_test() { cargo test --workspace; }
+
+# The long tests with real processes, which that command leaves out.
+step_scenarios() { some_tests "${scenarios[@]}"; }
 
 # The three crates package. `.ci/deep install` builds the packages.
 step_crates() { cargo package --workspace --exclude emberkeep-benches --locked --allow-dirty --no-verify; }
@@ -222,7 +230,7 @@ step_differential() {
     some_tests "${server_tests[@]}" -- --ignored differential::collections differential::scripts resp::states
 }
 
-# Every tool on two sets while slots move. `cargo test` has the other topologies.
+# Every tool on two sets while slots move. `scenarios` has the other topologies.
 step_clusters() { some_tests "${server_tests[@]}" -- --ignored topologies::every_tool topologies::backups topologies::moving; }
 
 with_s3=("${isolated[@]}" .ci/with-s3)

@@ -1,27 +1,13 @@
-//! The one integration-test binary of the root package.
+//! The integration tests of `cargo test`: the commands of each protocol, and in [`smoke`] one test for each other feature.
+//! The long tests with real processes are in `scenarios.rs`.
 
-mod access;
 mod api;
-mod bench;
 mod client;
-mod cluster;
-mod crash;
-mod full;
 mod grpc;
 mod http;
-mod import;
-mod memory;
-mod operations;
-mod packages;
-mod redis_server;
-mod releases;
-mod replication;
 mod resp;
-mod revocation;
-mod secrets;
 mod sight;
+mod smoke;
+#[allow(dead_code, reason = "each of the two test programs uses a part of it")]
 mod support;
-mod syscalls;
-mod tools;
-mod topologies;
 mod watch;

@@ -40,7 +40,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The upgrades and the check of the API build earlier releases.
+          # The upgrades build an earlier release.
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: .ci/deep build "$STEP"

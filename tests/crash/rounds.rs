@@ -45,7 +45,7 @@ fn run(test: &str, change: impl FnOnce(&mut Options)) -> Verdict {
     eprint!("{}", verdict.text());
     assert!(
         verdict.held,
-        "{}again: EMBERKEEP_SEED={} cargo test --test main {test} -- --nocapture",
+        "{}again: EMBERKEEP_SEED={} cargo test --workspace --test scenarios {test} -- --nocapture",
         verdict.text(),
         verdict.seed
     );

@@ -1,20 +1,15 @@
 //! gRPC to the real binary, with a client that others have written.
 
 mod collections;
-#[path = "../../src/http/grpc/messages.rs"]
-#[rustfmt::skip]
-#[expect(clippy::enum_variant_names, reason = "generated, with the names of the fields")]
-pub mod messages;
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use axum::body::Bytes;
-use tonic::{Code, Request, Status, Streaming, transport::Channel};
+use tonic::{Code, Request, Status, Streaming};
 
 use self::messages::{
     BatchRequest, Consistency, DeleteRequest, Durability, Event, GetRequest, Operation, PutRequest,
     WatchRequest, WatchResponse,
-    cache_client::CacheClient,
     operation::Kind,
     put_request::{Condition, Lifetime},
 };
@@ -25,29 +20,11 @@ use crate::{
         book::noise,
         endpoint::QUORUM,
         faults::others,
+        grpc::{channel, client, get, messages, put},
         security::ADMIN_KEY,
         wait::{eventually, rounds},
     },
 };
-
-pub type Cache = CacheClient<Channel>;
-
-async fn channel(address: SocketAddr) -> Channel {
-    Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
-}
-
-pub async fn client(address: SocketAddr) -> Cache {
-    CacheClient::new(channel(address).await)
-}
-
-pub fn get(key: &'static str) -> GetRequest {
-    GetRequest { key: Bytes::from_static(key.as_bytes()), ..GetRequest::default() }
-}
-
-pub fn put(key: &'static str, value: &'static str) -> PutRequest {
-    let [key, value] = [key, value].map(|text| Bytes::from_static(text.as_bytes()));
-    PutRequest { key, value, ..PutRequest::default() }
-}
 
 fn delete(key: &'static str) -> DeleteRequest {
     DeleteRequest { key: Bytes::from_static(key.as_bytes()), ..DeleteRequest::default() }

@@ -1,6 +1,6 @@
 //! Administrative commands have their effect.
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     Node, ReplyExt,
     wait::eventually,

@@ -1,23 +1,10 @@
 //! Each family of commands, as a table of commands and the exact replies that redis-server 7 gives.
 
-use super::fixture::Local;
+use super::fixture::{Local, check};
 use crate::support::{
     Node,
-    wire::{Client, Value, ValueExt},
+    wire::{Value, ValueExt},
 };
-
-/// Commands in order, each with its reply. An expected reply that ends with `…` is a prefix.
-#[track_caller]
-pub fn check(client: &mut Client, table: &[(&str, &str)]) {
-    for (line, expected) in table {
-        let reply = client.say(line).to_string();
-        let holds = match expected.strip_suffix('…') {
-            Some(begin) => reply.starts_with(begin),
-            None => reply == *expected,
-        };
-        assert!(holds, "{line}\n  expected {expected}\n  got      {reply}");
-    }
-}
 
 #[track_caller]
 fn answers(table: &[(&str, &str)]) {

@@ -5,10 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    answers::check,
-    fixture::{Local, wait_info},
-};
+use super::fixture::{Local, check, wait_info};
 use crate::support::{
     Node, budget,
     wait::wait_for,

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use super::{
-    answers::check,
-    fixture::{Local, SOON},
-};
+use super::fixture::{Local, SOON, check};
 use crate::support::{
     Load, Node,
     wait::wait_up_to,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use emberkeep_storage::{Components, Settings, sim::disk::SimDisk};
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     Node,
     wire::{Client, Value, ValueExt, field_of, request},

@@ -99,3 +99,16 @@ pub fn wait_info(client: &mut Client, field: &str, value: &str) {
         (found == value).then_some(()).ok_or(found)
     });
 }
+
+/// Commands in order, each with its reply. An expected reply that ends with `…` is a prefix.
+#[track_caller]
+pub fn check(client: &mut Client, table: &[(&str, &str)]) {
+    for (line, expected) in table {
+        let reply = client.say(line).to_string();
+        let holds = match expected.strip_suffix('…') {
+            Some(begin) => reply.starts_with(begin),
+            None => reply == *expected,
+        };
+        assert!(holds, "{line}\n  expected {expected}\n  got      {reply}");
+    }
+}

@@ -3,8 +3,7 @@
 use std::{io::Write, net::TcpStream};
 
 use super::{
-    answers::check,
-    fixture::{SOON, wait_info},
+    fixture::{SOON, check, wait_info},
     scripts::eval,
 };
 use crate::support::{

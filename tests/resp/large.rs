@@ -1,6 +1,6 @@
 //! Commands on large keys, and large requests. The library's `resp::conn::tests` counts what small commands cost on them.
 
-use super::{answers::check, scripts::eval};
+use super::{fixture::check, scripts::eval};
 use crate::support::{
     Node, budget,
     wire::{Client, Value, ValueExt, request},

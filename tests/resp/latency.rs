@@ -1,6 +1,6 @@
 //! `LATENCY`: slow commands are kept by event until they are reset.
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     wait::eventually,
     wire::{Client, Value, ValueExt},

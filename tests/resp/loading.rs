@@ -9,7 +9,7 @@ use std::{
 
 use emberkeep_storage::vfs::{Vfs, os::OsVfs};
 
-use super::answers::check;
+use super::fixture::check;
 use crate::support::{
     Node, Security, Site,
     ports::free_address,

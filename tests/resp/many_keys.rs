@@ -1,6 +1,6 @@
 //! Commands and scripts on many keys at once: `MSETEX`, and the reset of a rate limiter.
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     Node,
     wire::{Client, Value},

@@ -1,6 +1,6 @@
 //! Publishing and listening, events on keys, and `MONITOR`.
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     wait::eventually,
     wire::{Client, Value, ValueExt},

@@ -1,37 +1,22 @@
-//! The Redis-compatible port, over TCP. [`fixture`] says which tests need the real binary.
+//! The commands of the Redis-compatible port, over TCP. [`fixture`] says which tests need the real binary, and `scenarios.rs`
+//! lists the long ones.
 
 mod administration;
 mod answers;
 mod blocking;
 mod clocks;
 mod connections;
-mod differential;
-mod durability;
-mod exports;
+#[allow(dead_code, reason = "each of the two test programs uses a part of it")]
 pub mod fixture;
-mod full;
-mod generate;
-mod hostile;
-mod idle;
-mod import_mode;
-mod large;
 mod latency;
-pub mod loading;
-mod long_values;
 mod many_keys;
 mod messages;
 mod metrics;
-mod model;
-mod operating;
 mod panics;
 mod pipelines;
-mod redelivery;
 mod removed;
-pub mod scripts;
 mod snapshots;
-mod states;
 mod streams;
-mod tier;
 mod told;
 mod tracking;
 mod transactions;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::sockopt::set_socket_linger;
 
-use super::answers::check;
+use super::fixture::check;
 use crate::support::{
     Endpoint, Node,
     wait::eventually,

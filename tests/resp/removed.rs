@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     Node,
     wait::rounds,

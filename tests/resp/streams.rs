@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use super::{answers::check, blocking::blocked, fixture::Local};
+use super::{
+    blocking::blocked,
+    fixture::{Local, check},
+};
 use crate::support::{
     Node,
     wire::{Client, Value, ValueExt},

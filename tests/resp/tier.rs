@@ -2,7 +2,10 @@
 
 use std::os::unix::fs::FileExt;
 
-use super::{answers::check, fixture::SOON, scripts::eval};
+use super::{
+    fixture::{SOON, check},
+    scripts::eval,
+};
 use crate::support::{
     Node, ReplyExt, budget,
     wait::wait_up_to,

@@ -4,7 +4,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use super::{answers::check, fixture::Local};
+use super::fixture::{Local, check};
 use crate::support::{
     Load, Node, damage,
     size::sized,

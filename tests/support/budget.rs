@@ -25,7 +25,7 @@ pub fn reserve(nodes: usize) {
     HELD.with_borrow_mut(|held| held.get_or_insert_with(|| BUDGET.reserve(nodes)).grow(nodes));
 }
 
-/// Waits until no other test runs a node. A test that measures or asserts a short time calls it before it starts any.
+/// Waits until no other test runs a node. A test that prints timings calls it before it starts any.
 pub fn reserve_all() {
     reserve(BUDGET.capacity);
 }

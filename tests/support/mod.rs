@@ -17,6 +17,7 @@ pub mod disk;
 pub mod endpoint;
 pub mod faults;
 pub mod gate;
+pub mod grpc;
 pub mod lan;
 pub mod lanes;
 pub mod load;

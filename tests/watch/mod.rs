@@ -15,7 +15,7 @@ use std::{
 use emberkeep::tool::crash_test::random::Random;
 use serde_json::Value;
 
-use crate::grpc::{self, messages::WatchRequest};
+use crate::support::grpc::{self, messages::WatchRequest};
 use crate::support::{
     Node, ReplyExt, Security, Site, Writer, budget,
     client::{Connection, connect},

@@ -1,7 +1,7 @@
 //! Sends the same commands to this server and to a real redis-server (7.0 and later). The replies must be the same, except for
 //! the differences in [`known`]. [`collections`] and [`scripts`] do the same with a real Valkey 9.
 //!
-//! A seed makes a run, and is printed: `EMBERKEEP_SEED=7 cargo test --test main differential -- --ignored`.
+//! A seed makes a run, and is printed: `EMBERKEEP_SEED=7 cargo test --workspace --test scenarios differential -- --ignored`.
 
 mod collections;
 mod compare;
