@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 
 use emberkeep_client::{Connection, resp::Value};
-use emberkeep_fuzz::server::{connect, serve_with_users};
+use emberkeep_fuzz::server::{connect, serve};
 use libfuzzer_sys::fuzz_target;
 
 thread_local! {
-    static CLIENT: RefCell<Connection> = RefCell::new(connect(serve_with_users()));
+    static CLIENT: RefCell<Connection> = RefCell::new(connect(serve()));
 }
 
 fuzz_target!(init: check_server(), |data: &[u8]| {

@@ -23,9 +23,7 @@ pub fn open(machine: &Machine) -> Engine {
         stripes: Some(2),
         ..Settings::new("/data")
     };
-    let engine = machine.open(&settings, 1).expect("the disk is sound");
-    engine.upgrade_format().expect("the disk is sound");
-    engine
+    machine.open(&settings, 1).expect("the disk is sound")
 }
 
 /// Kills the engine and starts another, which must serve the same data.

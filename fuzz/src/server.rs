@@ -13,9 +13,7 @@ use emberkeep::{
     resp,
 };
 use emberkeep_client::Connection;
-use emberkeep_storage::{
-    Components, Engine, Fsync, Settings, format::FORMAT_VERSION_LATEST, sim::disk::SimDisk,
-};
+use emberkeep_storage::{Components, Fsync, Settings, sim::disk::SimDisk};
 
 /// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -23,16 +21,6 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Starts a server on a free loopback port, and returns its address.
 pub fn serve() -> SocketAddr {
     listen(settings(Fsync::Off), components())
-}
-
-/// Starts a server like [`serve`], with the format version that stored users need.
-pub fn serve_with_users() -> SocketAddr {
-    let (settings, components) = (settings(Fsync::Never), components());
-    let engine = Engine::open(settings.clone(), components.clone()).expect("an empty directory opens");
-    engine.upgrade_format_to(FORMAT_VERSION_LATEST).expect("the disk works");
-    engine.close().expect("the disk works");
-    drop(engine);
-    listen(settings, components)
 }
 
 fn settings(fsync: Fsync) -> Settings {

@@ -113,8 +113,7 @@ enum Cluster {
     },
     /// Raise the format version of all replica sets, or of a single node. There is no way back.
     Upgrade {
-        /// The new format version. Release 0.2.0 reads up to 3, and 0.3.0 up to 4.
-        /// Version 4 raises the default of --compress-min-gain, so some values take more memory
+        /// The new format version. Release 0.3.0 reads up to 4
         #[arg(long, value_name = "VERSION", default_value_t = FORMAT_MAX)]
         to: u16,
     },

@@ -55,6 +55,7 @@ use crate::{
         error::{Code, Error, Result},
         replication::Names,
         traffic::History,
+        upgrade::FORMAT_MIN,
         users::DEFAULT_USER,
     },
     observe::{self, startup},
@@ -141,6 +142,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         key: key.as_ref(),
         vfs: Arc::new(OsVfs),
     };
+    format::check_older_data(&config, &startup.vfs, key.as_ref())?;
     let (node, seat) = startup
         .open(|opening| {
             let open =
@@ -188,7 +190,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         key.as_ref(),
         |why| replica_set::report_wait(&loading, why),
     )?;
-    (config.max_key_size, config.max_value_size) = size_limits::wanted(&node, &config, is_new);
+    (config.max_key_size, config.max_value_size) = size_limits::wanted(&config, is_new);
     key_rules::begin(&node, &config, seat.is_some(), &runtime)?;
     if seat.is_none() {
         runtime.block_on(node.live().store_flags());
@@ -564,7 +566,8 @@ fn open(
             config.never_evict.iter().flatten().cloned().map(String::into_bytes).collect(),
         )
         .must_fit(must_fit::condition(config, seat.is_some(), &*vfs)?)
-        .new_format(settings.peers.join.is_none().then_some(config.new_format))
+        // A set that joins a cluster takes a later version from there.
+        .new_format(if settings.peers.join.is_some() { FORMAT_MIN } else { config.new_format })
         .compress_min_gain(config.compress_min_gain);
     let open = || {
         Node::open_with_options(
@@ -578,7 +581,7 @@ fn open(
     };
     let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
     let node = if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?;
-    // This precedes the first vote: if the founder dies, a member with an older version could lead, and store no users.
+    // This precedes the first vote: if the founder dies, a member with an older version could lead.
     if let Some(version) = format {
         node.engine().upgrade_format_to(version).map_err(Error::from_engine)?;
     }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::handlers::Cluster;
 use crate::{
-    node::{LoadHistory, run_blocking, set_state::SetState, sizing::Sizing, upgrade::FORMAT_ZONES},
+    node::{LoadHistory, run_blocking, sizing::Sizing},
     placement::{
         FIRST, Placement,
         autoscale::{Autoscale, Autoscaler, Load, Observed, SILENT},
@@ -75,19 +75,13 @@ impl Cluster {
         load: Load,
     ) -> Sizing {
         let (node, scaling) = (&self.node, self.node.topology().scaling());
-        let (sets, states): (Vec<_>, Vec<_>) = self.observe(placement, load).into_iter().unzip();
+        let sets = self.observe(placement, load);
         let (mut advice, step) =
             memory.autoscaler.decide(settings, &scaling, &sets, node.storage().monotonic());
         let is_automatic = settings.sets.is_some();
         memory.waiting_since =
             (scaling.wanted > sets.len()).then(|| memory.waiting_since.unwrap_or_else(Instant::now));
-        let problem = if is_automatic
-            && states.iter().any(|state| state.is_primary && state.format_version < FORMAT_ZONES)
-        {
-            Some(format!(
-                "autoscaling needs format version {FORMAT_ZONES}: run `cluster upgrade --to {FORMAT_ZONES}`"
-            ))
-        } else if let Some(step) = step {
+        let problem = if let Some(step) = step {
             tracing::info!("autoscaling: {}", advice.reason);
             let stored = node.topology().scale(step, placement.map(|placement| placement.map.epoch)).await;
             self.news.notify_one();
@@ -113,7 +107,7 @@ impl Cluster {
     }
 
     /// All sets, in the order of their addresses. `own`: the load of this set.
-    fn observe(&self, placement: Option<&Placement>, own: Load) -> Vec<(Observed, SetState)> {
+    fn observe(&self, placement: Option<&Placement>, own: Load) -> Vec<Observed> {
         let node = &self.node;
         let listed = match placement {
             Some(placement) => placement
@@ -152,17 +146,14 @@ impl Cluster {
                 Some(load) if !state.writes && load.fullest(|fill| fill.unevictable) > FULL => None,
                 Some(_) => (!is_healthy).then_some("is not healthy"),
             };
-            (
-                Observed {
-                    number,
-                    weight,
-                    load: load.unwrap_or_default(),
-                    obstacle,
-                    lacks_room: lacks_room(number),
-                    is_stuck,
-                },
-                state,
-            )
+            Observed {
+                number,
+                weight,
+                load: load.unwrap_or_default(),
+                obstacle,
+                lacks_room: lacks_room(number),
+                is_stuck,
+            }
         };
         listed.into_iter().map(observe).collect()
     }

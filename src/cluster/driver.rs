@@ -25,7 +25,7 @@ use super::{
     gossip::gossip,
     handlers::{Cluster, SILENCE_MAX},
     hints::Hints,
-    message::{MALFORMED, Reply, Request},
+    message::{Reply, Request},
     rebalance::Rebalance,
     setbacks::{PAUSE, Setbacks},
     sets::{Links, ask},
@@ -39,7 +39,7 @@ use crate::{
         error::{Code, Error, Result},
         operations::{Kind, Progress},
         replication::Advertised,
-        upgrade::{FORMAT_MAX, FORMAT_OPERATIONS},
+        upgrade::FORMAT_MAX,
     },
     placement::{FIRST, Map, Placement, Slots},
     replica_set::members::Members,
@@ -199,24 +199,13 @@ impl Cluster {
         let (reply, first) = ask(&*self.transport, &[asked], None, &request).await?;
         if let Reply::Joined(number, common) = reply {
             // Before this set learns its number, because from then on it takes slots.
-            match ask(&*self.transport, &[Advertised { http: first, resp: None }], None, &Request::Inherit)
-                .await
-            {
-                Ok((Reply::Inheritance(inheritance), _)) => {
-                    node.live()
-                        .inherit(
-                            inheritance,
-                            node.topology().zone().is_some()
-                                || !common.scaling.is_empty()
-                                || !common.users.is_empty(),
-                        )
-                        .await?
-                }
-                Err(error) if !error.detail().contains(MALFORMED) => return Err(error),
-                _ => tracing::warn!(
-                    "the first set runs an earlier release, so this set keeps its own eviction policy, notifications and functions"
-                ),
-            }
+            let first = [Advertised { http: first, resp: None }];
+            let (Reply::Inheritance(inheritance), _) =
+                ask(&*self.transport, &first, None, &Request::Inherit).await?
+            else {
+                return Err(Error::new(Code::Behind, "the first set sent an unexpected answer"));
+            };
+            node.live().inherit(inheritance).await?;
             let learnt = node.topology().learn(common, Some(number))?;
             node.wait_for(learnt).await?;
             tracing::info!("this replica set is in the cluster, number={number}");
@@ -260,11 +249,8 @@ impl Cluster {
     /// Reports to the first set, by way of `--join` if it is silent at its known addresses. If it answers at another one, it is
     /// told that: a set of one node does not know its own.
     async fn report_to_first(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
-        match self.node.config().format_version() {
-            _ if self.node.topology().has_recent_report() => {}
-            FORMAT_OPERATIONS.. => self.step_down_if_known_replaced(join).await?,
-            // Without a record of the takeover, the report would put this set back in the map if its successor is down.
-            _ => self.step_down_if_replaced(join).await?,
+        if !self.node.topology().has_recent_report() {
+            self.step_down_if_known_replaced(join).await?;
         }
         let (report, known) = (self.report(placement)?, placement.map.nodes(FIRST));
         let is_new = |at: &Address, map: &Map| map.nodes(FIRST).iter().all(|node| node.http != *at);

@@ -32,7 +32,7 @@ use crate::{
         replication::{Advertised, show_id},
         role::Claim,
         run_blocking,
-        upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES, too_new},
+        upgrade::too_new,
     },
     placement::{FIRST, Map, Placement, Set},
     replica_set::{members::Members, message},
@@ -193,10 +193,6 @@ impl Cluster {
         if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
             return Err(self.step_down(self.successor_in(&common.map)).await);
         }
-        if !common.key_rules.is_empty() {
-            // A set that was drained, or restored from an older backup, has missed the upgrade of its cluster.
-            self.node.config().upgrade_format_to(FORMAT_OPERATIONS).await?;
-        }
         let learnt = self.node.topology().learn(common, None)?;
         self.node.wait_for(learnt).await?;
         self.news.notify_one();
@@ -241,11 +237,8 @@ impl Cluster {
             match request {
                 Request::Join { data_set, nodes, asked, max_key, max_value, format_max, is_lone } => {
                     let format = self.node.config().format_version();
-                    if format >= FORMAT_OPERATIONS && format_max < format {
-                        return Err(Error::invalid(too_new(format)));
-                    }
-                    if self.node.access().has_stored_users() && format_max < FORMAT_ZONES {
-                        return Err(Error::invalid(too_new(FORMAT_ZONES)));
+                    if format_max < format {
+                        return Err(Error::invalid(too_new(format, format_max)));
                     }
                     let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.check_limits(max_key, max_value)?;
@@ -286,7 +279,7 @@ impl Cluster {
                 Request::Inherit => self.node.live().inheritance().map(Reply::Inheritance),
                 Request::Spare => Ok(Reply::Spare(self.give_spare(None).await)),
                 Request::SpareIn(zone) => Ok(Reply::Spare(self.give_spare(Some(&zone)).await)),
-                Request::Upgrade => Ok(Reply::upgraded(self.node.config().upgrade_format().await)),
+                Request::Upgrade => Ok(Reply::Upgraded(Ok(()))),
                 Request::UpgradeTo(version) => {
                     Ok(Reply::upgraded(self.node.config().upgrade_format_to(version).await))
                 }

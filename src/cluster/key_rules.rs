@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use super::{
     handlers::Cluster,
     message::{Reply, Request},
-    users::TELL_MAX,
+    users::{TELL_MAX, unexpected_answer},
 };
 use crate::node::{
     ForwardRules,
@@ -38,12 +38,12 @@ impl ForwardRules for Cluster {
                 Error::new(Code::Behind, format!("nothing was changed, so try again: {}", error.detail()))
             })?;
             match self.ask_about("this setting", &Request::Rules(change, by)).await? {
-                Some(Reply::Nothing) => Ok(()),
-                Some(Reply::Refused { code, why }) => {
+                Reply::Nothing => Ok(()),
+                Reply::Refused { code, why } => {
                     let code = Code::EVERY.iter().copied().find(|known| known.as_str() == code);
                     Err(Error::new(code.unwrap_or(Code::OutcomeUnknown), why))
                 }
-                _ => Err(Error::new(Code::Unsupported, "the primary runs a release that lacks this setting")),
+                _ => Err(unexpected_answer()),
             }
         })
     }

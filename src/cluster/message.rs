@@ -24,17 +24,17 @@ pub(super) const NEXT_PIECE: u8 = 2;
 
 /// The kind of a message of [`gossip`](super::gossip).
 pub(super) const GOSSIP: u8 = 3;
-/// Asks any node for its `SetState`, in JSON. Releases up to 23ada547 refuse it.
+/// Asks any node for its `SetState`, in JSON.
 pub(super) const STATE: u8 = 4;
-/// The body of a [`STATE`] that asks for a `NodeReport` instead. Release 0.2.0 ignores it.
+/// The body of a [`STATE`] that asks for a `NodeReport` instead.
 pub(super) const OF_NODE: &[u8] = b"node";
 /// Asks any member to take a `RecoveryStep`, and is answered with a `Survivor`, both in JSON.
 pub(super) const RECOVER: u8 = 5;
 
-/// Begins the refusal of an unknown kind, in every release.
+/// Begins the refusal of an unknown kind. Release 0.3.0 matches it.
 pub(super) const UNSUPPORTED: &str = "this release does not support this request";
-/// Begins the refusal of an unknown [`Request`], in every release.
-pub(super) const MALFORMED: &str = "malformed message, perhaps from another release";
+/// Begins the refusal of an unknown [`Request`]. Release 0.3.0 matches it.
+const MALFORMED: &str = "malformed message, perhaps from another release";
 
 /// How a node names itself: as in [`Names`](crate::node::replication::Names).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,8 +70,6 @@ pub(super) enum Request {
         asked: Address,
         max_key: u64,
         max_value: u64,
-        /// Releases up to 23ada547 omit it.
-        #[serde(default)]
         format_max: u16,
         /// The caller is a new single node without `--allow-unreplicated`.
         #[serde(default)]
@@ -86,10 +84,9 @@ pub(super) enum Request {
         /// Why the set is too small for its share.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         shortage: Option<String>,
-        /// Why the last move to the set has failed. Release 0.2.0 omits it.
+        /// Why the last move to the set has failed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         failure: Option<String>,
-        /// Release 0.2.0 omits it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reporter: Option<Reporter>,
     },
@@ -105,25 +102,25 @@ pub(super) enum Request {
     Learn(ClusterMetadata),
     /// Asks the first set for a node that waits to be taken into a replica set.
     Spare,
-    /// Asks a set to upgrade its format to version 2.
+    /// Release 0.3.0 asks a set for format version 2, which all data has.
     Upgrade,
-    /// Asks the first set what a joining one takes from it. Releases up to 23ada547 cannot decode this.
+    /// Asks the first set what a joining one takes from it.
     Inherit,
-    /// Asks a set to upgrade to a later version. They cannot decode this either.
+    /// Asks a set to upgrade to this format version.
     UpgradeTo(u16),
-    /// As [`Spare`](Self::Spare), for a node in this zone. Nor can they decode this.
+    /// As [`Spare`](Self::Spare), for a node in this zone.
     SpareIn(String),
     /// Asks the old set of a move to wait for its zones without votes. Sent only if there are any.
     SyncRemote,
     /// Asks the first set to store these users.
     Users(Users),
-    /// Asks it to store them for this client. Release 0.2.0 cannot decode this.
+    /// Asks it to store them for this client.
     UsersBy(Users, Caller),
-    /// Asks the first set for the revision of its users. Release 0.2.0 cannot decode this either.
+    /// Asks the first set for the revision of its users.
     UsersRevision,
-    /// Asks a set whether it could upgrade to this version. Nor can release 0.2.0 decode this.
+    /// Asks a set whether it could upgrade to this version.
     CanUpgradeTo(u16),
-    /// Asks the first set to change the key rules, for a client or for the flags of a node. Sent only at format version 4.
+    /// Asks the first set to change the key rules, for a client or for the flags of a node.
     Rules(RulesChange, Option<Caller>),
 }
 

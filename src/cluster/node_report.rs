@@ -2,34 +2,27 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use emberkeep_client::{Address, Client, empty};
-use http_body_util::{BodyExt, Limited};
-use hyper::Request;
+use emberkeep_client::Address;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout_at};
 
 use super::{
-    message::{OF_NODE, STATE, UNSUPPORTED, decode},
+    message::{OF_NODE, STATE, decode},
     sets::Transport,
 };
 use crate::{
-    node::{Node, Role, replication::Link, set_state::Memory},
-    replies::{node::Health, overview::Figures},
+    node::{Node, Role, replication::Link},
+    replies::overview::Figures,
 };
 
 /// A person waits for the overview, so a slower node is listed without its figures.
 pub(super) const REPORT_MAX: Duration = Duration::from_secs(1);
 /// The request rate is the mean of this many seconds.
 const RATE_SECONDS: usize = 5;
-const HEALTH_LEN_MAX: usize = 1 << 20;
 
-/// Release 0.2.0 answers with its `SetState` instead, which has `is_primary` and `memory`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct NodeReport {
     pub is_primary: bool,
-    #[serde(skip_serializing)]
-    memory: Option<Memory>,
     /// Identifies the process, which may have several addresses.
     pub run_id: String,
     pub name: Option<String>,
@@ -60,7 +53,6 @@ impl NodeReport {
         };
         NodeReport {
             is_primary,
-            memory: None,
             run_id: node.run_id().to_owned(),
             name: Some(node.log().name()),
             zone: node.topology().zone().cloned(),
@@ -81,21 +73,7 @@ impl NodeReport {
         node: &Address,
         cluster: Option<&str>,
     ) -> Result<NodeReport, String> {
-        let deadline = Instant::now() + REPORT_MAX;
-        let mut report = match transport.call(node, cluster, STATE, OF_NODE.to_vec(), REPORT_MAX).await {
-            Err(why) if why.starts_with(UNSUPPORTED) => NodeReport::default(),
-            answer => decode(&answer?)?,
-        };
-        if let Some(memory) = report.memory {
-            (report.figures.bytes, report.figures.max_bytes) = (Some(memory.bytes), memory.max_bytes);
-        }
-        if report.name.is_none()
-            && let Ok(Some(health)) = timeout_at(deadline, health_of(node)).await
-        {
-            report.is_primary = health.role == "primary";
-            (report.name, report.figures.version) = (Some(health.node_id), Some(health.version));
-        }
-        Ok(report)
+        decode(&transport.call(node, cluster, STATE, OF_NODE.to_vec(), REPORT_MAX).await?)
     }
 }
 
@@ -116,12 +94,4 @@ fn figures(node: &Node) -> Figures {
         connections: Some(http + redis),
         requests_per_second: Some(requests / recent.len().max(1) as u64),
     }
-}
-
-/// The name and the version of an earlier release are only in `/health`.
-async fn health_of(node: &Address) -> Option<Health> {
-    let request = Request::get("/health").body(empty()).ok()?;
-    let reply = Client::new(node.clone(), None).send(request).await.ok()?;
-    let body = Limited::new(reply.into_body(), HEALTH_LEN_MAX).collect().await.ok()?.to_bytes();
-    decode::<Health>(&body).ok().filter(|health| health.checks.is_some())
 }

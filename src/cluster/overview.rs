@@ -209,7 +209,7 @@ impl Listing<'_> {
     }
 }
 
-/// The members that a set has reported. Release 0.2.0 reports none, so its rows come from `addresses`.
+/// The members that a set has reported. Without a report, its rows come from `addresses`.
 fn rows_of(state: &SetState, addresses: &[&Address]) -> Vec<NodeRow> {
     let of_address = |address: &&Address| {
         let member = state.zones.at(&address.to_string());

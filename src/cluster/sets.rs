@@ -10,7 +10,7 @@ use bytes::Bytes;
 use emberkeep_client::{Address, PeerKey};
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
-use super::message::{ASK, MALFORMED, RECOVER, Reply, Request, STATE, decode, encode};
+use super::message::{ASK, RECOVER, Reply, Request, STATE, decode, encode};
 use crate::{
     node::{
         Node,
@@ -166,8 +166,6 @@ pub(super) async fn ask(
     let request = encode(request);
     let mut waiting: VecDeque<Address> = nodes.iter().map(|node| node.http.clone()).collect();
     let (mut asked, mut last) = (Vec::new(), "it has no nodes".to_owned());
-    // Callers fall back to an older request, so a later node that is down or refers back must not hide this reason.
-    let mut of_old_release = None;
     while let Some(node) = waiting.pop_front() {
         if asked.contains(&node) || asked.len() == ASKED_MAX {
             continue;
@@ -181,12 +179,8 @@ pub(super) async fn ask(
             }
             Ok(reply) => return Ok((reply, node)),
             Err(why) if why.starts_with(STILL_ANSWERS) => return Err(Error::new(Code::Fork, why)),
-            Err(why) if why.contains(MALFORMED) => of_old_release = Some(format!("{node}: {why}")),
             Err(why) => last = format!("{node}: {why}"),
         }
     }
-    Err(Error::new(
-        Code::Behind,
-        format!("another replica set does not answer: {}", of_old_release.unwrap_or(last)),
-    ))
+    Err(Error::new(Code::Behind, format!("another replica set does not answer: {last}")))
 }

@@ -40,8 +40,6 @@ use crate::{
 
 /// If the changes of one round trip fit into a piece that takes less than this, the freeze is short enough.
 const QUICK: Duration = Duration::from_millis(50);
-/// A move whose writers cannot be slowed gives up when it has copied this many times the bytes of its entries.
-const COPIES_MAX: u64 = 5;
 /// How often a move checks whether it was cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(100);
 /// How often a move asks again whether the zones without votes are up to date.
@@ -263,18 +261,11 @@ impl Cluster {
         let (mut fetched, mut short, mut lag) = (fetch().await?, NEARLY, None);
         while fetched.piece.reached == 0 || fetched.piece.entries.len() >= short {
             if fetched.piece.reached > 0 {
-                let (lag, entry_bytes) = lag.get_or_insert_with(|| (Lag::new(), import.bytes));
+                let lag = lag.get_or_insert_with(Lag::new);
                 let why = "clients write to the moving slots as fast as they are copied";
-                match (lag.is_overdue(fetched.piece.left.unwrap_or(0)), fetched.piece.left) {
-                    (false, _) => import.progress.unblock(),
-                    // An earlier release neither slows its writers nor reports the remaining bytes.
-                    (true, None) if import.bytes > COPIES_MAX * *entry_bytes => {
-                        return Err(Error::new(
-                            Code::Behind,
-                            format!("{why}: upgrade set {}", import.listed.from),
-                        ));
-                    }
-                    (true, _) => import.progress.block(why, None),
+                match lag.is_overdue(fetched.piece.left.unwrap_or(0)) {
+                    false => import.progress.unblock(),
+                    true => import.progress.block(why, None),
                 }
             }
             // The old set reads the next piece while this one is stored.
@@ -365,9 +356,6 @@ impl Cluster {
             match changed.await? {
                 Ok(commit) => return commit.await.map(|done| done.outcome).map_err(Error::from_commit),
                 Err(error) if error.kind() == ErrorKind::Overloaded => self.node.room(bytes).await?,
-                Err(error) if error.kind() == ErrorKind::NeedsUpgrade => {
-                    self.node.config().upgrade_format().await?
-                }
                 Err(error) => return Err(Error::from_engine(error)),
             }
         }

@@ -8,7 +8,7 @@ use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::{
-    message::{STATE, UNSUPPORTED, decode},
+    message::{STATE, decode},
     sets::Transport,
     upgrade::report_unfinished,
 };
@@ -98,23 +98,7 @@ async fn ask(
         sleep(HEDGE_AFTER).await;
     }
     let (cluster, expected) = set.unzip();
-    let state: SetState = match transport.call(node, cluster, STATE, vec![], ANSWER_MAX).await {
-        // An earlier release says only whether it is the primary.
-        Err(why) if why.starts_with(UNSUPPORTED) => {
-            let status = transport.status(node).await.map_err(|why| why.to_string())?;
-            let mut state = SetState {
-                reads: true,
-                writes: true,
-                is_primary: status.is_primary(),
-                ..SetState::default()
-            };
-            if !state.is_primary && cluster.is_some() {
-                state.refuse_writes(Finding::new(Severity::Bad, "It has no primary."));
-            }
-            state
-        }
-        answer => decode(&answer?)?,
-    };
+    let state: SetState = decode(&transport.call(node, cluster, STATE, vec![], ANSWER_MAX).await?)?;
     if let Some((found, _)) = state.number.zip(expected).filter(|(found, expected)| found != expected) {
         return Err(format!("a node of replica set {found} has the address {node} now"));
     }

@@ -12,7 +12,6 @@ use crate::{
         Node, Role,
         error::{Code, Error, Result},
         operations::{Kind, Progress},
-        upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS},
     },
     placement::Placement,
 };
@@ -22,9 +21,7 @@ pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
     let newest =
         node.topology().other_sets().into_iter().filter_map(|(_, state)| Some(state?.format_version)).max();
     let own = node.config().format_version();
-    // Each set takes version 2 by itself, when it needs that version.
-    let newest =
-        newest.filter(|newest| *newest > own.max(FORMAT_COLLECTIONS) && node.role() == Role::Primary);
+    let newest = newest.filter(|newest| *newest > own && node.role() == Role::Primary);
     let Some((newest, placement)) = newest.zip(node.placement()) else {
         *listed = None;
         return;
@@ -41,7 +38,7 @@ pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
 }
 
 impl Cluster {
-    /// Upgrades every set that can be upgraded. From version 4 on, all sets must agree first, because there is no way back.
+    /// Upgrades every set. All sets must agree first, because there is no way back.
     ///
     /// # Errors
     /// `NeedsUpgrade`, which names the other sets and their reasons. Without a cluster, those of this set.
@@ -49,18 +46,15 @@ impl Cluster {
         let Some(placement) = self.node.topology().joined_placement() else {
             return self.node.config().upgrade_format_to(version).await;
         };
-        if version >= FORMAT_OPERATIONS {
-            let own = self.node.config().check_upgrade(version);
-            let obstacles = self.on_all_sets(&placement, &Request::CanUpgradeTo(version), own).await;
-            if !obstacles.is_empty() {
-                return Err(Error::new(
-                    Code::NeedsUpgrade,
-                    format!("{}. Nothing was changed", obstacles.join(". ")),
-                ));
-            }
+        let own = self.node.config().check_upgrade(version);
+        let obstacles = self.on_all_sets(&placement, &Request::CanUpgradeTo(version), own).await;
+        if !obstacles.is_empty() {
+            return Err(Error::new(
+                Code::NeedsUpgrade,
+                format!("{}. Nothing was changed", obstacles.join(". ")),
+            ));
         }
-        let request =
-            if version == FORMAT_COLLECTIONS { Request::Upgrade } else { Request::UpgradeTo(version) };
+        let request = Request::UpgradeTo(version);
         let mut failures =
             self.on_all_sets(&placement, &request, self.node.config().upgrade_format_to(version)).await;
         if (1..placement.map.sets.len()).contains(&failures.len()) {

@@ -6,18 +6,21 @@ use futures_util::future::BoxFuture;
 
 use super::{
     handlers::Cluster,
-    message::{MALFORMED, Reply, Request},
+    message::{Reply, Request},
     sets::ask,
 };
 use crate::node::{
     access::{Caller, ForwardUsers},
     error::{Code, Error, Result},
-    upgrade::FORMAT_ZONES,
     users::Users,
 };
 
 /// How long a change waits for the other sets. A late set gets the change after its next report.
 pub(super) const TELL_MAX: Duration = Duration::from_millis(1500);
+
+pub(super) fn unexpected_answer() -> Error {
+    Error::new(Code::OutcomeUnknown, "the primary sent an unexpected answer")
+}
 
 impl Cluster {
     pub(super) async fn answer_users(&self, next: Users, by: Option<&Caller>) -> Reply {
@@ -25,12 +28,6 @@ impl Cluster {
     }
 
     async fn store_users(&self, next: Users, by: Option<&Caller>) -> Result<Users> {
-        if !next.is_empty() && !self.node.access().has_stored_users() {
-            by.into_iter().try_for_each(|caller| self.node.access().check_caller(caller))?;
-            // A set of an earlier release would ignore the users, and stay open.
-            self.node.config().require_format(FORMAT_ZONES, "stored users")?;
-            self.upgrade_format(FORMAT_ZONES).await?;
-        }
         let stored = self.node.access().store_users(next, by).await?;
         tokio::time::timeout(TELL_MAX, self.tell_all()).await.ok();
         Ok(stored)
@@ -44,17 +41,16 @@ impl Cluster {
         }
     }
 
-    /// Asks the primary that stores `subject` for the cluster, which may be this node. `None`: its release cannot decode the request.
-    pub(super) async fn ask_about(&self, subject: &str, request: &Request) -> Result<Option<Reply>> {
+    /// Asks the primary that stores `subject` for the cluster, which may be this node.
+    pub(super) async fn ask_about(&self, subject: &str, request: &Request) -> Result<Reply> {
         let nodes = match self.reply(request.clone(), "localhost").await? {
             Reply::Ask(nodes) if nodes.is_empty() => return Err(self.node.topology().no_primary()),
             Reply::Ask(nodes) => nodes,
-            reply => return Ok(Some(reply)),
+            reply => return Ok(reply),
         };
         let cluster = self.node.placement().map(|placement| placement.map.cluster.clone());
         match ask(&*self.transport, &nodes, cluster.as_deref(), request).await {
-            Ok((reply, _)) => Ok(Some(reply)),
-            Err(error) if error.detail().contains(MALFORMED) => Ok(None),
+            Ok((reply, _)) => Ok(reply),
             Err(error) => {
                 let what = format!("the primary that stores {subject} was not reached ({})", error.detail());
                 Err(Error::new(Code::OutcomeUnknown, what))
@@ -63,13 +59,14 @@ impl Cluster {
     }
 
     async fn forward_users(self: Arc<Self>, next: Users, by: Option<Caller>) -> Result<Users> {
-        let checked = by.map(|by| Request::UsersBy(next.clone(), by));
-        for request in checked.into_iter().chain([Request::Users(next)]) {
-            if let Some(Reply::Users(stored)) = self.ask_about("the users", &request).await? {
-                return stored.map_err(Error::invalid);
-            }
+        let request = match by {
+            Some(by) => Request::UsersBy(next, by),
+            None => Request::Users(next),
+        };
+        match self.ask_about("the users", &request).await? {
+            Reply::Users(stored) => stored.map_err(Error::invalid),
+            _ => Err(unexpected_answer()),
         }
-        Err(Error::new(Code::Unsupported, "the primary runs a release that stores no users"))
     }
 
     /// The links to other nodes belong to this runtime.
@@ -87,12 +84,12 @@ impl ForwardUsers for Cluster {
         self.in_runtime(self.clone().forward_users(next, by))
     }
 
-    fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>> {
+    fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<u64>> {
         self.clone().in_runtime(async move {
-            Ok(match self.ask_about("the users", &Request::UsersRevision).await? {
-                Some(Reply::UsersRevision(revision)) => Some(revision),
-                _ => None,
-            })
+            match self.ask_about("the users", &Request::UsersRevision).await? {
+                Reply::UsersRevision(revision) => Ok(revision),
+                _ => Err(unexpected_answer()),
+            }
         })
     }
 }

@@ -7,7 +7,6 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         set_state::SetState,
-        zone_state::check_format,
     },
     placement::zone_policy::ZonePolicy,
 };
@@ -16,7 +15,7 @@ impl Cluster {
     /// Runs on the primary of the first set, or of the only one. Returns the stored policy.
     ///
     /// # Errors
-    /// `InvalidArgument`, `NeedsUpgrade` or `Behind`, with the set that cannot follow it; the errors of a write.
+    /// `InvalidArgument` or `Behind`, with the set that cannot follow it; the errors of a write.
     pub(crate) async fn set_zone_policy(&self, policy: ZonePolicy) -> Result<ZonePolicy> {
         if let Some(primary) = policy.primary.as_ref().filter(|primary| !policy.lets_vote(Some(primary))) {
             return Err(Error::invalid(format!(
@@ -48,7 +47,6 @@ fn check(policy: &ZonePolicy, state: &SetState) -> Result<()> {
     if !state.is_primary {
         return Err(Error::new(Code::Behind, "no primary answers"));
     }
-    check_format(state.format_version)?;
     // Without a restriction, members get their votes when they are ready.
     let restricts = policy.primary.is_some() || !policy.voting.is_empty();
     policy.refusal(&state.zones.members).filter(|_| restricts).map_or(Ok(()), |why| Err(Error::invalid(why)))

@@ -7,10 +7,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use emberkeep_client::{
-    Address, Client, PeerKey, close_when_unacknowledged,
-    peer::{PROOF_HEADER, SCHEME},
-};
+use emberkeep_client::{Address, Client, PeerKey, close_when_unacknowledged};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
@@ -61,8 +58,6 @@ pub(crate) struct Tunnel {
 pub(crate) enum NotOpened {
     /// The node does not answer, or is not the primary at the moment.
     Unavailable(String),
-    /// The release of the node has no tunnels.
-    Unsupported,
     /// The settings or the data of the two nodes do not fit.
     Refused(String),
 }
@@ -79,10 +74,9 @@ impl Tunnel {
         target.extend(member.map(|id| format!("&member={id}")));
         let request =
             Request::get(target).header(header::UPGRADE, PROTOCOL).header(header::CONNECTION, "upgrade");
-        let (has_key, peer) = (key.is_some(), Client::new(primary.clone(), key));
+        let peer = Client::new(primary.clone(), key);
         let response = match peer.send_as_peer(request.body(()).expect("the target is valid")).await {
             Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => response,
-            Ok(response) if lacks_route(&response, has_key) => return Err(NotOpened::Unsupported),
             Ok(response) => return Err(refusal(response).await),
             Err(error) if error.is_rejection() => return Err(NotOpened::Refused(error.to_string())),
             Err(error) => return Err(NotOpened::Unavailable(error.to_string())),
@@ -122,17 +116,6 @@ fn prepare(socket: &TcpStream) {
 pub(crate) fn allow_backpressure(socket: &TcpStream) {
     if let Err(error) = close_when_unacknowledged(socket, Duration::ZERO) {
         tracing::debug!("cannot reset TCP_USER_TIMEOUT: {error}");
-    }
-}
-
-/// For an unknown route a node does not ask for the peer key, and may refuse the request as that of a client.
-fn lacks_route(response: &Response<Incoming>, has_key: bool) -> bool {
-    let challenge = response.headers().get(header::WWW_AUTHENTICATE);
-    let is_for_peers = response.headers().contains_key(PROOF_HEADER)
-        || challenge.is_some_and(|challenge| challenge.as_bytes().starts_with(SCHEME.as_bytes()));
-    match response.status() {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => has_key && !is_for_peers,
-        status => status == StatusCode::NOT_FOUND,
     }
 }
 

@@ -126,7 +126,7 @@ codes! {
     Io "io-error", "The operating system refused";
     /// The key holds another type than the request needs.
     WrongType "wrong-type", "Key holds another type";
-    /// The write needs format version 2, and a node of the replica set cannot read that, or does not answer.
+    /// The format version cannot be raised, because a node cannot read the new one, or does not answer.
     NeedsUpgrade "needs-upgrade", "Data set cannot be upgraded now";
     /// An import follows another server, and clients cannot write until its cut-over.
     Importing "importing", "An import is running";
@@ -213,7 +213,6 @@ impl Error {
             ErrorKind::Conflict => Code::Fork,
             ErrorKind::Importing => Code::Importing,
             ErrorKind::WrongType => Code::WrongType,
-            ErrorKind::NeedsUpgrade => Code::NeedsUpgrade,
             _ => Code::Io,
         };
         let detail = match code {

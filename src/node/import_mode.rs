@@ -18,7 +18,6 @@ use crate::{
         configuration::{
             ConfigStore,
             document::{Document, refuse_if_fenced},
-            upgrade::FORMAT_ZONES,
         },
         error::{Code, Error, Result},
         replication::ReplicatedLog,
@@ -129,7 +128,6 @@ impl ImportMode {
 
     /// Begins import mode, unless it has begun.
     pub async fn begin_import(&self) -> Result<()> {
-        self.config.require_format(FORMAT_ZONES, "imports that follow a server")?;
         if self.storage.settings().default_ttl.or(self.storage.settings().max_age).is_some() {
             return Err(Error::invalid(
                 "an import keeps the TTLs of its source: start the server without --default-ttl and --max-age",
@@ -195,7 +193,6 @@ impl ImportMode {
 
     /// Refuses all writes until [`resume_writes`](Self::resume_writes). May be repeated.
     pub async fn stop_writes(&self) -> Result<()> {
-        self.config.require_format(FORMAT_ZONES, "stops of writes")?;
         let barrier = self.change_import(|document| {
             let (ended, mut notes) = match document.import.clone() {
                 Some(last) if last.is_stop() => return Ok(()),

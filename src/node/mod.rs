@@ -284,18 +284,8 @@ impl Node {
     /// # Errors
     /// `ExportNotFound`; `CorruptExport`, and then nothing was loaded; or the errors of a write, and then a part was loaded.
     pub async fn load(&self, name: ExportName) -> Result<Loaded> {
-        let load = |name: ExportName| {
-            let (engine, exports) = (self.engine.clone(), self.storage.exports.clone());
-            self.blocking(move || exports.load(&engine, &name))
-        };
-        match load(name.clone()).await {
-            // Nothing was stored.
-            Err(error) if error.code() == Code::NeedsUpgrade => {
-                self.config.upgrade_format().await?;
-                load(name).await
-            }
-            loaded => loaded,
-        }
+        let (engine, exports) = (self.engine.clone(), self.storage.exports.clone());
+        self.blocking(move || exports.load(&engine, &name)).await
     }
 
     /// Takes a snapshot now, and prunes the log before it. Continues even if the caller stops waiting.

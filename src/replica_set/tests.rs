@@ -135,7 +135,7 @@ fn peer_key(text: &str) -> PeerKey {
 
 fn upgrade(connection: &mut Connection) {
     let head = format!(
-        "GET /v1/set/link?to={ID} HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: {PROTOCOL}"
+        "GET /v1/set/link?to={ID} HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: {PROTOCOL}\r\nemberkeep-format: 4"
     );
     connection.send(format!("{head}\r\n\r\n").as_bytes()).unwrap();
     while !connection.received().ends_with(b"\r\n\r\n") {

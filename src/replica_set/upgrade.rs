@@ -12,7 +12,7 @@ use super::{
     handlers::{PeerHandlers, unable},
     timing::{FORMAT_MARK_MAX, HELLO_DEADLINE, tick},
     transport::{
-        kinds::{CAN_UPGRADE, CAN_UPGRADE_TO, UPGRADE, UPGRADE_TO},
+        kinds::{CAN_UPGRADE, CAN_UPGRADE_TO, UPGRADE_TO},
         link::LinkError,
         links::Lane,
     },
@@ -20,7 +20,7 @@ use super::{
 use crate::node::{
     error::{Error, Result},
     role::Member,
-    upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, UpgradeSet, Upgraded, refuse_upgrade, too_new},
+    upgrade::{FORMAT_MAX, UpgradeSet, Upgraded, refuse_upgrade, too_new},
 };
 
 /// Marks this member when another one is marked: it is new, or has missed the request.
@@ -47,9 +47,10 @@ impl PeerHandlers {
     fn check_reads(&self, address: &Address, format_max: u16) -> Result<()> {
         match self.format_version() {
             version if version <= format_max => Ok(()),
-            version => {
-                Err(Error::invalid(format!("{address} runs an earlier release, and {}", too_new(version))))
-            }
+            version => Err(Error::invalid(format!(
+                "{address} runs an earlier release; {}",
+                too_new(version, format_max)
+            ))),
         }
     }
 
@@ -76,7 +77,7 @@ impl PeerHandlers {
         // The survivors of a recovery have the data.
         let is_recovered =
             self.node.topology().recovery_plan().is_some_and(|plan| plan.id == self.consensus.id());
-        if self.format_version() > 1 && self.consensus.others().is_empty() && !is_recovered {
+        if self.consensus.others().is_empty() && !is_recovered {
             for member in invited.values() {
                 let address = member.http.parse().map_err(Error::invalid)?;
                 let asked = self.links.network.format_max(&address, &self.node.names().http);
@@ -90,7 +91,8 @@ impl PeerHandlers {
 
     /// Answers the four requests of an upgrade.
     pub(super) async fn answer_upgrade(&self, kind: u8, request: &[u8]) -> Result<Vec<u8>, String> {
-        let version = request.first_chunk().copied().map_or(FORMAT_COLLECTIONS, u16::from_le_bytes);
+        let version =
+            request.first_chunk().copied().map(u16::from_le_bytes).ok_or("the message is cut off")?;
         match kind {
             _ if version > FORMAT_MAX => Err(format!("this release cannot read format version {version}")),
             CAN_UPGRADE | CAN_UPGRADE_TO => {
@@ -114,10 +116,9 @@ impl PeerHandlers {
             return silent();
         }
         let within = self.consensus.timing().election;
-        let kind = if version == FORMAT_COLLECTIONS { CAN_UPGRADE } else { CAN_UPGRADE_TO };
         match self
             .links
-            .call((id, member), Lane::Questions, kind, version.to_le_bytes().to_vec(), within)
+            .call((id, member), Lane::Questions, CAN_UPGRADE_TO, version.to_le_bytes().to_vec(), within)
             .await
         {
             Ok(replicas) => serde_json::from_slice(&replicas).unwrap_or_else(|_| silent()),
@@ -127,10 +128,9 @@ impl PeerHandlers {
     }
 
     async fn mark(&self, id: u64, member: &Member, version: u16) -> Option<String> {
-        let kind = if version == FORMAT_COLLECTIONS { UPGRADE } else { UPGRADE_TO };
         let marked = self
             .links
-            .call((id, member), Lane::Waits, kind, version.to_le_bytes().to_vec(), FORMAT_MARK_MAX)
+            .call((id, member), Lane::Waits, UPGRADE_TO, version.to_le_bytes().to_vec(), FORMAT_MARK_MAX)
             .await;
         marked.err().map(|why| format!("{} has not confirmed the upgrade ({why})", member.name))
     }

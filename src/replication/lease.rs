@@ -1,7 +1,7 @@
 //! The lease by which a copy or a backup keeps the snapshot and the log of its source.
 //!
 //! A thread renews it, so a reader that is busy with its own disk does not lose it. The source ends it when the renewals stop
-//! (`source::retention`). Release 0.2.0 refuses the request, and keeps a snapshot for 15 minutes instead.
+//! (`source::retention`).
 
 use std::{
     sync::{Arc, mpsc},

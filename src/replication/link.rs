@@ -36,6 +36,7 @@ use crate::node::{
     error::{Error, Result},
     replication::{HandOver, Link, NOT_TRIED, Order, TakeOverAnswer},
     role::sources::Sources,
+    upgrade::UPGRADE_PATH,
 };
 
 /// The primary sends something every 100 ms.
@@ -342,6 +343,11 @@ impl<'a> Connection<'a> {
                 // Its own log would make this replica appear current.
                 if extras.run_id == self.node.run_id() {
                     return Err(Lost("this node has that address itself".to_owned()));
+                }
+                if extras.is_before_0_3() {
+                    return Err(Refused(Refusal::Other(format!(
+                        "it runs an earlier release; {UPGRADE_PATH}"
+                    ))));
                 }
                 let met = self.follower.met(&status, Limits::of_flags(self.node));
                 if met.is_ok() && extras.format_version > self.node.config().format_version() {

@@ -383,7 +383,7 @@ impl Peer {
 }
 
 /// As [`Peer::probe`], with the timeout for a node that may be gone.
-pub(super) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
+pub(crate) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
     in_time(Peer::new(at.clone(), key.cloned()).probe()).await
 }
 

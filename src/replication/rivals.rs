@@ -93,7 +93,7 @@ async fn announce(node: &Node, witnesses: impl Iterator<Item = Address>, key: Op
 pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> ! {
     let siblings = match node.topology().sources() {
         Some(sources) => sources.siblings,
-        // Before format version 4, only the list of replicas survives a restart.
+        // Without stored sources, only the list of replicas survives a restart.
         None if node.topology().was_promoted().unwrap_or(false) => {
             node.topology().remembered_replicas().unwrap_or_default()
         }

@@ -32,7 +32,7 @@ use crate::{
         operations::UNDO_AFTER,
         replication::{Advertised, Order, REMOVED},
         run_blocking,
-        upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX, too_new},
+        upgrade::{FORMAT_MAX, too_new},
     },
     sync::Mutex,
 };
@@ -216,8 +216,8 @@ impl Source {
         positions.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut frames, mut small, mut is_released) = (Vec::new(), Vec::new(), false);
         let role = self.node.role();
-        // A replica learns of version 2 from the frames, and of later ones from the status.
-        let format = self.node.config().format_version().max(FORMAT_COLLECTIONS);
+        // A replica learns of a new version from the status.
+        let format = self.node.config().format_version();
         let (at_begin, mut is_backup) = (self.engine().stats().durable, id.is_none());
         loop {
             small.clear();
@@ -265,7 +265,7 @@ impl Source {
             if self.node.config().format_version() > format_max {
                 small.clear();
                 frames.clear();
-                Record::End(&too_new(self.node.config().format_version())).encode(&mut small);
+                Record::End(&too_new(self.node.config().format_version(), format_max)).encode(&mut small);
             }
             let ends = small[4] == 3;
             let write = async {

@@ -15,7 +15,6 @@ use crate::node::{
     Node, error,
     replication::show_id,
     role::{is_same, sources::Sources},
-    upgrade::FORMAT_OPERATIONS,
 };
 
 /// Pause between two surveys of the sources and siblings.
@@ -95,11 +94,6 @@ async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
     }
     let survey = Survey::take(node, followed, &extras, key).await;
     node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
-    if extras.format_version < FORMAT_OPERATIONS
-        && let (Some(term), Some(third)) = (status.term(), survey.found.first())
-    {
-        note_third_node(node, followed, term, third);
-    }
     survey.remember(node, &earlier);
 }
 
@@ -194,8 +188,8 @@ impl Survey {
 /// candidate, or its status shows its own promotion.
 pub(crate) fn note_candidate(node: &Node, candidate: &Address) {
     let Some(upstream) = node.upstream() else { return };
-    // The sources are unknown after a restart that follows the upgrade to format version 4 at once.
-    if node.config().format_version() < FORMAT_OPERATIONS || node.topology().sources().is_none() {
+    // The sources are unknown until a replica with older data has reached its primary.
+    if node.topology().sources().is_none() {
         note_third_node(node, &upstream.primary, node.stats().appended.term(), candidate);
     }
     update(node, |known| {
@@ -214,7 +208,7 @@ pub(crate) fn note_indirect_replica(node: &Node, replica: &Address) {
     }
 }
 
-/// Without stored sources, as in older formats, one further node in the list of replicas shows that this is no plain pair.
+/// Without stored sources, one further node in the list of replicas shows that this is no plain pair.
 fn note_third_node(node: &Node, followed: &Address, term: u64, third: &Address) {
     // A later term shows that by itself. Its nodes may also be members, which a promoted node must not follow at its startup.
     if term == 0

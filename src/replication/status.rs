@@ -65,6 +65,11 @@ pub(crate) struct Extras {
 }
 
 impl Extras {
+    /// Whether the node runs a release before 0.3.0, which sends no run id.
+    pub fn is_before_0_3(&self) -> bool {
+        self.run_id.is_empty()
+    }
+
     pub fn of(node: &Node, caller_host: String, old_primary_knows: bool) -> Extras {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources());

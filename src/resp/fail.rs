@@ -28,8 +28,6 @@ pub enum Fail {
     UnknownScript,
     /// The error reply of a script that was ended early. Its whole transaction writes nothing.
     Aborted(String),
-    /// The write needs format version 2: the command is retried when the data set has it.
-    NeedsUpgrade,
     /// Its keys have no elements: the command is retried when one has.
     Blocked(Box<Block>),
     /// Clients that have waited longer are about to take elements of this key, or else of any: the command is retried after them.
@@ -106,7 +104,6 @@ impl Fail {
                 | Fail::Paused
                 | Fail::Connecting
                 | Fail::AwaitsUsers
-                | Fail::NeedsUpgrade
                 | Fail::Blocked(_)
                 | Fail::Behind(_)
         )
@@ -161,7 +158,6 @@ impl fmt::Display for Fail {
             Fail::Text(text) => f.write_str(text),
             Fail::UnknownCommand { text, .. } | Fail::Aborted(text) => f.write_str(text),
             Fail::UnknownScript => f.write_str("NOSCRIPT No matching script. Please use EVAL."),
-            Fail::NeedsUpgrade => f.write_str("ERR the data set needs format version 2 for this write"),
             Fail::Blocked(_) | Fail::Behind(_) => f.write_str("ERR the keys have no elements"),
             Fail::NoRoom(_) => f.write_str("ERR there is no room for this write, try again"),
             Fail::Cold(_) => f.write_str("TRYAGAIN a value is being loaded from the tier"),
@@ -197,10 +193,7 @@ impl From<Aborted<Fail>> for Fail {
         match aborted {
             Aborted::Work(fail) => fail,
             Aborted::NoRoom(bytes) => Fail::NoRoom(bytes),
-            Aborted::Refused(error) => match Error::from_engine(error) {
-                error if error.code() == Code::NeedsUpgrade => Fail::NeedsUpgrade,
-                error => error.into(),
-            },
+            Aborted::Refused(error) => Error::from_engine(error).into(),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     config::units::show_bytes,
     node::{
         error::{Error, Result},
-        upgrade::{describe_format, upgrade_warning},
+        upgrade::describe_format,
     },
     replies::{
         cluster::{Autoscale, Cluster, ListedNode, ListedSet, Member, SlotMove, Status},
@@ -162,11 +162,8 @@ pub fn forget(node: &Address, set: u16) -> Result<String> {
 
 /// Upgrades the format of all replica sets, or of a single node.
 pub(crate) fn upgrade(node: &Address, version: u16) -> Result<String> {
-    let before: Status = read(node, ask(node, Method::GET, "/cluster/status", None)?)?;
     with_progress(node, || ask(node, Method::POST, &format!("/cluster/upgrade?to={version}"), None))?;
-    let warning = upgrade_warning(before.format_version.unwrap_or(1), version);
-    let warning = warning.map(|text| format!("warning: {text}\n")).unwrap_or_default();
-    Ok(format!("all data has format version {version} or later\n{warning}"))
+    Ok(format!("all data has format version {version} or later\n"))
 }
 
 /// Adds a node, or puts it in the place of the one with its name or address.

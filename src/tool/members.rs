@@ -5,7 +5,6 @@
 #![expect(clippy::disallowed_methods, reason = "it waits for real servers, in real time")]
 
 use std::{
-    collections::BTreeSet,
     sync::mpsc::{self, Receiver},
     thread,
     time::{Duration, Instant},
@@ -20,10 +19,7 @@ use super::{
     waiting::show_until,
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        joins::IS_MEMBER,
-    },
+    node::error::{Code, Error, Result},
     replies::cluster::{Member, Status},
 };
 
@@ -46,8 +42,7 @@ pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -
         [member] => member.uid.clone(),
         _ => None,
     };
-    let (mut new, mut old, had_primary) = (new, old, set.status.set.primary.is_some());
-    let first_voters = voters(&set.status);
+    let (mut old, had_primary) = (old, set.status.set.primary.is_some());
     while let Some(request) = request(new, old) {
         let term = set.status.set.term;
         let (reply, has_primary) = (set.send(request), set.refresh());
@@ -59,15 +54,6 @@ pub(super) fn change(node: &Address, new: Option<&Address>, old: Option<&str>) -
         // The status also shows an uncommitted removal, but the primary refuses a repeated one only after the commit.
         if new.is_none() && error.code() == Code::InvalidArgument && !has_failed_over && has_left(&set) {
             break;
-        }
-        // Before format version 4, the next primary may have given the new node its vote beside that of the old one.
-        let was_added = |new: &Address| {
-            let mut with_new = first_voters.clone();
-            with_new.insert(new.to_string()) && voters(&set.status) == with_new
-        };
-        if error.detail().contains(IS_MEMBER) && new.is_some_and(was_added) {
-            new = None;
-            continue;
         }
         if !had_primary && !has_primary || error.code() == Code::InvalidArgument && !has_failed_over {
             return Err(if error.code() == Code::Io { error } else { Error::invalid(error.detail()) });
@@ -157,15 +143,6 @@ impl Set {
             }
         }
     }
-}
-
-/// The URLs of the members that vote.
-fn voters(status: &Status) -> BTreeSet<String> {
-    status
-        .members()
-        .filter(|member| member.votes == Some(true))
-        .filter_map(|member| member.url.clone())
-        .collect()
 }
 
 fn has_uid(member: &Member, uid: &str) -> bool {

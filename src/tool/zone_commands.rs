@@ -107,8 +107,7 @@ fn until_followed(node: &Address, wanted: &ZonePolicy, recovery: &Recovery) -> R
         if running.iter().any(|operation| operation.kind == Kind::Copy && !operation.stalled) {
             since = Instant::now();
         }
-        // Release 0.2.0 lists no operations.
-        if !status.as_ref().is_ok_and(|status| status.operations.is_some())
+        if status.is_err()
             || running.iter().any(|operation| matches!(operation.kind, Kind::Recovery | Kind::Copy))
         {
             recovering_at = Instant::now();

@@ -51,8 +51,6 @@ pub enum ErrorKind {
     Conflict,
     /// The key holds another type than the operation needs.
     WrongType,
-    /// The write needs format version 2: call [`Engine::upgrade_format`](crate::Engine::upgrade_format), and repeat it.
-    NeedsUpgrade,
     /// The value is in the tier: [load](crate::Engine::load) or [pin](crate::Pins) it, and repeat the call.
     Cold,
     /// The disk of the tier hangs. Nothing was changed; retry later.

@@ -15,11 +15,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
 use emberkeep_storage::{
-    Action, BatchOp, Condition, ErrorKind, Expiry, Fsync, Key, Settings, UnixMillis, Write,
+    ErrorKind, Fsync, Key, Settings, UnixMillis,
     inner::{
         format::{
             checksum::{Salt, crc32},
@@ -448,55 +447,11 @@ fn a_ledger_has_these_bytes_and_reads_back() {
 
 // ---- a whole data directory ----
 
+/// What a killed engine has left: a snapshot, the log after it in two segments, every kind of change, and a torn group.
 const DATA_DIR: &str = "data-dir";
 
 fn data_dir_settings() -> Settings {
     small(Fsync::Always)
-}
-
-/// Runs an engine and kills it: leaves a snapshot, the log after it in two segments, every kind of change, and a torn group.
-fn make_data_dir() -> SimDisk {
-    let lab = Lab::new(data_dir_settings());
-    let engine = lab.open().unwrap();
-    let put = |key: Key<'_>, write: Write<'_>| {
-        engine.put(key, write).unwrap().wait().unwrap();
-    };
-    for i in 0..40 {
-        put(Key::from(format!("old/{i:02}").as_str()), Write::new(&[i; 200]));
-    }
-    engine.delete("old/00", Condition::Always, None).unwrap().wait().unwrap();
-    engine.checkpoint().unwrap();
-    let expiry = Expiry::In(Duration::from_secs(1000));
-    put(Key::from("typed"), Write { content_type: Some("text/plain"), expiry, ..Write::new(b"hello") });
-    put(Key::from("short"), Write { expiry: Expiry::In(Duration::from_millis(10)), ..Write::new(b"x") });
-    put(key(7, b"other"), Write::new(b"namespace"));
-    put(key(8, b"flushed"), Write::new(b"x"));
-    engine.flush(Some(8), None).unwrap().wait().unwrap();
-    engine.incr("counter", 42, Default::default()).unwrap().wait().unwrap();
-    engine.touch("old/01", expiry, Condition::Always, None).unwrap().wait().unwrap();
-    let step = |key: &'static str, action| BatchOp { key: Key::from(key), action };
-    let batch = [
-        step("batch/a", Action::Put(Write::new(b"1"))),
-        step("batch/b", Action::Put(Write::new(b"2"))),
-        step("old/02", Action::Delete(Condition::Always)),
-    ];
-    engine.batch(&batch, None).unwrap().wait().unwrap();
-    // Long enough for the expirer to remove "short".
-    lab.pass(Duration::from_secs(2));
-    engine.step().unwrap();
-    for i in 0..60 {
-        put(Key::from(format!("new/{i:02}").as_str()), Write::new(&[i; 200]));
-    }
-    engine.idle().unwrap();
-    // The next group is torn in the middle of its frame.
-    let before = lab.disk.after_kill();
-    put(Key::from("torn"), Write::new(&[0xee; 1000]));
-    let (segment, end) = end_of_log(&before);
-    let whole = lab.disk.read_file(&segment).unwrap();
-    let mut torn = before.read_file(&segment).unwrap();
-    torn[end..end + 600].copy_from_slice(&whole[end..end + 600]);
-    before.write_file(&segment, &torn);
-    before
 }
 
 fn data_dir_keys() -> BTreeMap<(u16, Vec<u8>), Vec<u8>> {
@@ -521,46 +476,11 @@ fn data_dir_keys() -> BTreeMap<(u16, Vec<u8>), Vec<u8>> {
     keys
 }
 
-/// The last segment, and the byte behind its last frame.
-fn end_of_log(disk: &SimDisk) -> (PathBuf, usize) {
-    let mut segments = disk.tree();
-    segments.retain(|(path, _)| path.extension().is_some_and(|e| e == "wal"));
-    let (path, _) = segments.pop().unwrap();
-    let bytes = disk.read_file(&path).unwrap();
-    let header = SegmentHeader::decode(&bytes).unwrap();
-    let mut scan = Scan::new(&bytes, header, chain_before(&header));
-    while let Some(Ok(_)) = scan.next() {}
-    let end = scan.offset() as usize;
-    (path, end)
-}
-
-/// Spares are left out: they hold nothing. The last segment and the MANIFESTs end in zeros, which
-/// are left out too and put back on loading; their lengths are in `LENGTHS`.
-pub fn write_dir(version: &str, disk: &SimDisk) {
-    let dir = golden_in(version, DATA_DIR);
-    if dir.exists() {
-        fs::remove_dir_all(&dir).unwrap();
-    }
-    let mut lengths = String::new();
-    for (path, len) in disk.tree() {
-        let name = path.strip_prefix(DIR).unwrap();
-        if name.extension().is_some_and(|e| e == "spare") {
-            continue;
-        }
-        let content = disk.read_file(&path).unwrap();
-        let end = content.iter().rposition(|b| *b != 0).map_or(0, |at| at + 1);
-        let to = dir.join(name);
-        fs::create_dir_all(to.parent().unwrap()).unwrap();
-        fs::write(to, &content[..end]).unwrap();
-        lengths += &format!("{} {len}\n", name.display());
-    }
-    fs::write(dir.join("LENGTHS"), lengths).unwrap();
-}
-
+/// The last segment and the MANIFESTs are stored without their final zeros. Their lengths are in `LENGTHS`.
 pub fn load_dir(version: &str) -> Lab {
     let dir = golden_in(version, DATA_DIR);
     let disk = SimDisk::new();
-    for line in fs::read_to_string(dir.join("LENGTHS")).expect(HOW_TO_BLESS).lines() {
+    for line in fs::read_to_string(dir.join("LENGTHS")).unwrap().lines() {
         let (name, len) = line.split_once(' ').unwrap();
         let mut content = fs::read(dir.join(name)).unwrap();
         content.resize(len.parse().unwrap(), 0);
@@ -600,9 +520,6 @@ fn check_data_dir(lab: &Lab) {
 
 #[test]
 fn todays_engine_opens_the_data_directory_of_version_1() {
-    if blessing() {
-        write_dir("v1", &make_data_dir());
-    }
     let lab = load_dir("v1");
     let names: Vec<_> = lab.disk.tree().into_iter().map(|(path, _)| path).collect();
     for part in ["MANIFEST-0", "MANIFEST-1", "wal", "snap"] {

@@ -148,13 +148,3 @@ fn a_restart_takes_what_has_changed_in_the_settings_and_keeps_other_changes() {
     }
     assert!(!site.run("config show --requirepass s3cret").is(0, &[]).text().contains("s3cret"));
 }
-
-#[test]
-fn on_an_older_format_the_password_of_the_settings_holds_and_health_says_that_it_is_not_stored() {
-    let server = Node::start(&["--format-version", "2", "--requirepass", "pw"]);
-    expect(
-        &mut server.connect(),
-        "PING => NOAUTH\nAUTH pw => OK\nACL SETUSER shop => cluster upgrade --to 3",
-    );
-    eventually(|| server.health().contains("apply only here"));
-}

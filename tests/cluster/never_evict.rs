@@ -87,30 +87,6 @@ fn the_log_and_the_verdict_mention_eviction_and_the_level_stays() {
 }
 
 #[test]
-fn older_data_refuses_the_setting_and_names_the_upgrade() {
-    let (mut node, upgrade) = (Node::start(&["--format-version=3"]), "cluster upgrade --to 4");
-    assert!(node.say("CONFIG SET never-evict session:").contains(upgrade));
-    node.insist("PATCH", "/v1/config", br#"{"never_evict":[]}"#);
-    node.stop();
-    node.set_flags(&[FLAG]).refused().is(2, &["--never-evict", upgrade]);
-    node.set_flags(&[]).serve();
-    node.run(upgrade).is(0, &[]);
-    assert_eq!(node.say("CONFIG SET never-evict session:"), "+OK");
-}
-
-#[test]
-fn a_node_that_got_older_data_from_another_restarts_with_its_flag_and_stores_it_after_the_upgrade() {
-    let (mut cluster, upgrade) = (Cluster::of(&[1], &["--format-version=3"]), "cluster upgrade --to 4");
-    cluster.join(1, &[FLAG]);
-    cluster.wait_for_slots(&[8192, 8192]);
-    cluster[1].restart();
-    cluster[1].says("does not have this node's --never-evict yet");
-    eventually(|| cluster[1].health().contains(upgrade));
-    wait_for("the upgrade", || cluster[0].run(upgrade).ok());
-    eventually(|| prefixes(&cluster[0]) == json!(["queue:", "session:"]));
-}
-
-#[test]
 fn a_wrong_list_is_refused_with_its_cause_and_changes_nothing() {
     Node::new(&["--never-evict=session:*"]).refused().is(2, &["not a pattern"]);
     let node = Node::start(&["--memory-only", "--never-evict=old:"]);
@@ -242,8 +218,8 @@ fn a_joining_set_protects_the_keys_that_move_to_it_and_changes_the_list_for_all(
 }
 
 #[test]
-fn a_set_that_was_drained_before_the_upgrade_protects_when_the_autoscaler_recalls_it() {
-    let mut cluster = Cluster::plan(&Site::new(), &[1, 1], &cache_with(&["--format-version=3"]));
+fn a_set_that_was_drained_before_the_setting_protects_when_the_autoscaler_recalls_it() {
+    let mut cluster = Cluster::plan(&Site::new(), &[1, 1], &CACHE);
     // The autoscaler drains the set with the higher address.
     let address = format!("--advertise=http://{}", cluster[0].http);
     cluster[0].flags.push(address.clone());
@@ -255,7 +231,6 @@ fn a_set_that_was_drained_before_the_upgrade_protects_when_the_autoscaler_recall
         .restart();
     cluster.wait_for_slots(&[16384]);
     cluster[1].kill();
-    cluster[0].run("cluster upgrade --to 4").is(0, &[]);
     assert_eq!(cluster[0].say("CONFIG SET never-evict session:"), "+OK");
     write(&cluster[0], "session:", SESSIONS, 10);
     cluster[0].set_flags(&cache_with(&[&address, "--autoscale=2..2"])).restart();

@@ -8,8 +8,6 @@ use std::{fs, net::TcpListener, thread};
 use super::members::start_spare;
 use crate::support::{Cluster, Node, Run, Security, Site, budget, wait::eventually};
 
-const FORMAT_3: &[&str] = &["--format-version", "3"];
-
 /// A read replica that has received a write.
 fn replica_of(node: &Node) -> Node {
     node.insist("PUT", "/v1/keys/before", b"1");
@@ -47,6 +45,15 @@ fn restart_without(replica: &mut Node, followed: &mut Node) {
 
 fn role_file(node: &Node) -> String {
     fs::read_to_string(node.data_dir.join("ROLE")).unwrap()
+}
+
+/// As [`restart_without`], with the file `ROLE` of older data, which has no sources.
+fn restart_without_sources(replica: &mut Node, followed: &mut Node) {
+    replica.kill();
+    let mut role: serde_json::Value = serde_json::from_str(&role_file(replica)).unwrap();
+    role.as_object_mut().unwrap().remove("sources");
+    fs::write(replica.data_dir.join("ROLE"), role.to_string()).unwrap();
+    restart_without(replica, followed);
 }
 
 /// Returns the HTTP statuses of both promotions.
@@ -172,11 +179,10 @@ fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_prom
 }
 
 #[test]
-fn with_format_3_a_restarted_replica_of_a_set_is_promoted_only_by_force() {
-    let mut set = Cluster::set(FORMAT_3);
+fn a_replica_of_a_set_without_stored_sources_is_promoted_only_by_force() {
+    let mut set = Cluster::set(&[]);
     let mut replica = replica_of(&set[0]);
-    assert!(!role_file(&replica).contains("sources"), "a released format does not change");
-    restart_without(&mut replica, &mut set[0]);
+    restart_without_sources(&mut replica, &mut set[0]);
     replica.run("promote").is(2, &["promote --force"]);
     assert!(replica.say("REPLICAOF NO ONE").contains("promote --force"));
     (1..3).for_each(|node| set[node].kill());
@@ -185,21 +191,20 @@ fn with_format_3_a_restarted_replica_of_a_set_is_promoted_only_by_force() {
 }
 
 #[test]
-fn with_format_3_a_restarted_replica_of_a_lone_primary_needs_no_force() {
-    let mut primary = Node::start(FORMAT_3);
+fn a_replica_of_a_lone_primary_without_stored_sources_needs_no_force() {
+    let mut primary = Node::start(&[]);
     let mut replica = replica_of(&primary);
-    restart_without(&mut replica, &mut primary);
+    restart_without_sources(&mut replica, &mut primary);
     replica.run("promote").is(0, &[]);
 }
 
 #[test]
-fn a_connected_replica_stores_its_members_after_an_upgrade_and_after_a_replacement() {
+fn a_connected_replica_stores_its_members_also_after_a_replacement() {
     budget::reserve(5);
-    let mut set = Cluster::set(FORMAT_3);
+    let mut set = Cluster::set(&[]);
     let primary = set.primary();
     let replica = replica_of(&set[primary]);
     let is_stored = |node: &Node| has_stored(&replica, node);
-    set[primary].run("cluster upgrade --to 4").is(0, &[]);
     eventually(|| set.iter().all(is_stored));
     let (old, new) = ((primary + 1) % 3, start_spare(&mut set));
     set[primary].run(&format!("cluster replace node{old} {}", set[new].url())).is(0, &[]);
@@ -322,19 +327,6 @@ fn the_middle_of_a_chain_is_not_promoted_beside_its_end() {
     end.run("promote").is(0, &[]);
     middle.serve();
     middle.run("promote").is(2, &["takes writes for this data"]);
-}
-
-#[test]
-fn with_format_3_the_restarted_end_of_a_broken_chain_is_promoted_only_by_force() {
-    let mut primary = Node::start(FORMAT_3);
-    let mut middle = replica_of(&primary);
-    let mut end = replica_of(&middle);
-    eventually(|| has_stored(&end, &primary));
-    restart_without(&mut end, &mut middle);
-    end.run("promote").is(2, &["promote --force"]);
-    assert!(!role_file(&end).contains("sources"), "a released format does not change");
-    primary.kill();
-    end.run("promote --force").is(0, &[]);
 }
 
 #[test]

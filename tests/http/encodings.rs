@@ -243,7 +243,7 @@ fn the_statistics_tell_what_compression_saves() {
     assert_eq!(
         idle,
         json!({
-            "codec": "zstd", "level": 1, "threshold_bytes": 1024, "min_gain_percent": 8,
+            "codec": "zstd", "level": 1, "threshold_bytes": 1024, "min_gain_percent": 30,
             "zstd": {"values": 0, "raw_bytes": 0, "stored_bytes": 0, "ratio": null},
             "gzip": {"values": 0, "raw_bytes": 0, "stored_bytes": 0, "ratio": null},
             "left_raw": 0,

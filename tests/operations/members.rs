@@ -98,8 +98,9 @@ fn a_second_spare_takes_over_from_one_that_dies_during_its_copy() {
     set.expect(&book);
 }
 
-fn restart_the_primary_during_a_takeover(flags: &[&str]) {
-    let (mut set, book, [primary, dead, other]) = filled(Security::Plain, flags);
+#[test]
+fn the_next_primary_finishes_a_takeover() {
+    let (mut set, book, [primary, dead, other]) = filled(Security::Plain, &["--replace-after=3s"]);
     let spare = start_spare(&mut set);
     set[dead].kill();
     freeze_in_copy(&set, spare);
@@ -109,16 +110,6 @@ fn restart_the_primary_during_a_takeover(flags: &[&str]) {
     set[other].kill();
     set.primary();
     set.expect(&book);
-}
-
-#[test]
-fn the_next_primary_finishes_a_takeover() {
-    restart_the_primary_during_a_takeover(&["--replace-after=3s"]);
-}
-
-#[test]
-fn the_next_primary_finishes_a_takeover_at_format_3() {
-    restart_the_primary_during_a_takeover(&["--replace-after=3s", "--format-version=3"]);
 }
 
 #[test]
@@ -153,27 +144,6 @@ fn cluster_replace_survives_the_death_of_the_primary_that_it_has_asked() {
     expect_all_but(&set, &[old]);
     writer.load.wait_for_progress();
     writer.finish().verify(set[new].at, &[QUORUM]);
-}
-
-#[test]
-fn at_format_3_cluster_replace_finishes_in_a_set_of_four_after_the_next_primary_has_added_the_new_node() {
-    budget::reserve(5);
-    let mut set = Cluster::of(&[4], &["--format-version=3", "--compress=none"]);
-    let (primary, value) = (set.primary(), noise(1, 1 << 20));
-    Book::filled(set[primary].at, (0..20).map(|n| (format!("long{n}"), &value)));
-    let [old, other] = [1, 2].map(|after| (primary + after) % 4);
-    let (new, site) = (start_spare(&mut set), set.site.clone());
-    let replace = format!("cluster replace node{old} {} --url {}", set[new].url(), set[other].url());
-    let mut tool = Process::start(&mut site.tool(&replace));
-    freeze_in_copy(&set, new);
-    tool.signal("STOP");
-    set[primary].restart();
-    set[new].signal("CONT");
-    expect_all_but(&set, &[]);
-    tool.signal("CONT");
-    tool.end().is(0, &["has replaced"]);
-    set[old].kill();
-    expect_all_but(&set, &[old]);
 }
 
 #[test]

@@ -185,9 +185,9 @@ fn an_incomplete_second_load_whose_file_is_gone_is_refused() {
 #[test]
 fn a_second_load_does_not_upgrade_the_format() {
     let site = site(&[]);
-    start(&site, "--emberkeep-format-version 3").stop();
+    start(&site, "--emberkeep-format-version 4").stop();
     dump(&site, "first");
     let node = start(&site, "");
     assert_eq!(node.get("k").unwrap(), b"first");
-    assert!(node.output().contains("format      version 3"), "{}", node.output());
+    assert!(node.output().contains("format      version 4"), "{}", node.output());
 }

@@ -20,12 +20,10 @@ fn new_data_gets_both_maxima_before_a_dump_is_loaded_or_replaced() {
 }
 
 #[test]
-fn existing_data_keeps_its_limits_until_proto_max_bulk_len_raises_them_at_format_4() {
+fn existing_data_keeps_its_limits_until_proto_max_bulk_len_raises_them() {
     let site = site(&[]);
-    let old = start(&site, "--emberkeep-format-version 3 --proto-max-bulk-len 512mb");
-    old.says("proto-max-bulk-len has no effect at this startup");
-    site.run(&format!("cluster upgrade --to 4 --url {}", old.url())).is(0, &[]);
-    drop(old);
+    // Only a start as `redis-server` gives new data the maxima.
+    site.start("emberkeep", &[]).stop();
     assert_eq!(limits(&start(&site, "")), (4, 16));
     for (size, megabytes) in [("32mb", 32), ("1mb", 32), ("512mb", 64)] {
         assert_eq!(limits(&start(&site, &format!("--proto-max-bulk-len {size}"))), (4, megabytes));

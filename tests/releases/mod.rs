@@ -8,5 +8,4 @@
 mod collection;
 mod data;
 mod fixture;
-mod primary_port;
 mod rolling;

@@ -192,7 +192,6 @@ fn a_backup_of_a_log_that_lags_the_system_clock_keeps_ttls_and_times() {
     let slow = UnixMillis(SystemClock.wall().0 - 86_400_000);
     let components = Components { clock: Arc::new(SimClock::at(slow)), ..Components::os().unwrap() };
     let engine = Engine::open(Settings::new(&node.data_dir), components).unwrap();
-    engine.upgrade_format().unwrap();
     engine.set_config(br#"{"format":2,"keys":[],"clock_lag":86400000}"#, None).unwrap().wait().unwrap();
     engine.close().unwrap();
 

@@ -7,10 +7,12 @@ use std::{
 
 use crate::support::{Node, ReplyExt, ports::free_address, wait::eventually};
 
-/// Asks for the log as preview 2 does: without the header that names a format. Returns the status too.
-fn follow_as_old(primary: &Node, parameters: &str) -> (TcpStream, String) {
+/// Asks for the log as a release that reads up to this format version. Returns the status too.
+fn follow_as(format_max: u16, primary: &Node, parameters: &str) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(primary.http).unwrap();
-    let headers = "host: localhost\r\nconnection: upgrade\r\nupgrade: emberkeep-log/1";
+    let headers = format!(
+        "host: localhost\r\nconnection: upgrade\r\nupgrade: emberkeep-log/1\r\nemberkeep-format: {format_max}"
+    );
     write!(stream, "GET /v1/log?after=0,0,0{parameters} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
     let mut status = [0; 12];
     stream.read_exact(&mut status).unwrap();
@@ -19,32 +21,29 @@ fn follow_as_old(primary: &Node, parameters: &str) -> (TcpStream, String) {
 
 #[test]
 fn an_old_replica_keeps_the_gate_closed_and_gets_nothing_once_it_is_open() {
-    let primary = Node::start(&["--format-version", "1"]);
+    let primary = Node::start(&["--format-version=4"]);
     let replica = primary.start_replica(&[]);
     let address = free_address();
-    let (old, status) = follow_as_old(&primary, &format!("&http={address}"));
+    let (old, status) = follow_as(4, &primary, &format!("&http={address}"));
     assert_eq!(status, "101");
     eventually(|| {
         primary.request("GET", "/v1/replication", b"").text().contains(&format!("\"http://{address}\""))
     });
-    let refused = primary.say("LPUSH queue job");
-    assert!(
-        refused.starts_with('-') && refused.contains(&format!("http://{address} runs an earlier")),
-        "{refused}"
-    );
-    assert_eq!(primary.request("POST", "/cluster/upgrade?to=2", b"").status, 409);
+    let refused = primary.request("POST", "/cluster/upgrade", b"");
+    let why = refused.text();
+    assert!(refused.status == 409 && why.contains(&format!("http://{address} runs an earlier")), "{why}");
 
-    // An old backup does not keep the gate closed, and ends before the first collection.
-    let (mut backup, _) = follow_as_old(&primary, "");
+    // An old backup does not keep the gate closed, and ends before the first frame of the new version.
+    let (mut backup, _) = follow_as(4, &primary, "");
     drop(old);
-    eventually(|| primary.say("LPUSH queue the-first-element") == ":1");
+    eventually(|| primary.request("POST", "/cluster/upgrade", b"").status == 200);
+    assert_eq!(primary.say("LPUSH queue the-first-element"), ":1");
     let mut sent = Vec::new();
     backup.read_to_end(&mut sent).unwrap();
     let sent = String::from_utf8_lossy(&sent);
-    assert!(sent.contains("format version 2") && !sent.contains("the-first-element"));
+    assert!(sent.contains("format version 5") && !sent.contains("the-first-element"));
 
-    assert_eq!(follow_as_old(&primary, &format!("&http={address}")).1, "400");
-    assert_eq!(primary.request("GET", "/v1/log/snapshot", b"").status, 400);
+    assert_eq!(follow_as(4, &primary, &format!("&http={address}")).1, "400");
     eventually(|| replica.say("LLEN queue") == ":1");
 }
 
@@ -59,13 +58,13 @@ fn a_reader_of_version_4_gets_nothing_of_version_5() {
 }
 
 #[test]
-fn a_replica_is_upgraded_by_a_function() {
-    let primary = Node::start(&["--format-version", "1"]);
-    let replica = primary.start_replica(&[]);
-    let snapshot_for_old = |node: &Node| node.request("GET", "/v1/log/snapshot", b"").status;
-    assert_ne!(snapshot_for_old(&replica), 400);
-    let library = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
-    assert_eq!(primary.connect().run(&["FUNCTION", "LOAD", library]).to_string(), "\"shop\"");
-    eventually(|| replica.say("FUNCTION LIST").contains("shop"));
-    assert_eq!(snapshot_for_old(&replica), 400);
+fn a_release_before_0_3_is_told_how_to_upgrade() {
+    let node = Node::start(&["--format-version=4"]);
+    for (target, protocol) in
+        [("/v1/log?after=0,0,0", "emberkeep-log/1"), ("/v1/cluster/link", "emberkeep-set/1")]
+    {
+        let headers = [("connection", "upgrade"), ("upgrade", protocol), ("emberkeep-format", "3")];
+        let refused = node.client().ok("GET", target, &headers, b"").unwrap_err();
+        assert!(refused.contains("to 0.3.0 first, or stop all nodes"), "{refused}");
+    }
 }

@@ -14,31 +14,28 @@ fn exec(client: &mut Client, lines: impl Iterator<Item = String>) -> Value {
 }
 
 #[test]
-fn many_small_changes_of_a_long_string_fit_into_a_transaction_in_every_format() {
-    for format in ["1", "3"] {
-        let mut server = Node::start(&["--format-version", format]);
-        let mut client = server.connect();
-        client.say("SETBIT b 15999999 1");
-        assert_eq!(
-            exec(&mut client, (0..1500).map(|bit| format!("SETBIT b {} 1", bit % 1400))).items(),
-            [vec![Value::Int(0); 1400], vec![Value::Int(1); 100]].concat()
-        );
-        assert_eq!(exec(&mut client, (0..70).map(|_| "APPEND b x".to_owned())).items()[69].int(), 2_000_070);
-        assert_eq!(
-            eval(
-                &mut client,
-                "redis.call('setbit', 'b', 20001, 1) return {redis.call('bitpos', 'b', 1, 1403, -1, 'bit'), redis.call('bitcount', 'b', 3, 20001, 'bit')}"
-            ),
-            "[:20001, :1398]"
-        );
-        assert_eq!(
-            eval(&mut client, "local v = ('v'):rep(2 ^ 20) for _ = 1, 70 do redis.call('set', 'v', v) end"),
-            "nil"
-        );
-        assert_eq!(server.output().contains("rewrites all of it"), format == "1");
-        server.restart();
-        check(&mut server.connect(), &[("BITCOUNT b", ":1682"), ("GETRANGE b -2 -1", r#""xx""#)]);
-    }
+fn many_small_changes_of_a_long_string_fit_into_a_transaction() {
+    let mut server = Node::start(&[]);
+    let mut client = server.connect();
+    client.say("SETBIT b 15999999 1");
+    assert_eq!(
+        exec(&mut client, (0..1500).map(|bit| format!("SETBIT b {} 1", bit % 1400))).items(),
+        [vec![Value::Int(0); 1400], vec![Value::Int(1); 100]].concat()
+    );
+    assert_eq!(exec(&mut client, (0..70).map(|_| "APPEND b x".to_owned())).items()[69].int(), 2_000_070);
+    assert_eq!(
+        eval(
+            &mut client,
+            "redis.call('setbit', 'b', 20001, 1) return {redis.call('bitpos', 'b', 1, 1403, -1, 'bit'), redis.call('bitcount', 'b', 3, 20001, 'bit')}"
+        ),
+        "[:20001, :1398]"
+    );
+    assert_eq!(
+        eval(&mut client, "local v = ('v'):rep(2 ^ 20) for _ = 1, 70 do redis.call('set', 'v', v) end"),
+        "nil"
+    );
+    server.restart();
+    check(&mut server.connect(), &[("BITCOUNT b", ":1682"), ("GETRANGE b -2 -1", r#""xx""#)]);
 }
 
 #[test]
@@ -56,32 +53,19 @@ fn a_partial_read_keeps_the_charge_of_its_key_and_sees_each_new_value() {
 #[test]
 fn a_key_that_no_transaction_could_write_is_renamed_and_moved() {
     budget::reserve(4);
-    for format in ["2", "3"] {
-        let mut server =
-            Node::start(&["--format-version", format, "--max-memory", "72MiB", "--eviction", "noeviction"]);
-        let mut client = server.connect();
-        let element = "e".repeat(1 << 20);
-        let len = (0..).take_while(|_| !client.run(&["RPUSH", "q", &element]).is_error()).count();
-        if format == "2" {
-            check(
-                &mut client,
-                &[
-                    ("RENAME q new", "-ERR renaming a key of this size needs format version 3…"),
-                    ("EXISTS q", ":1"),
-                ],
-            );
-            continue;
-        }
-        check(
-            &mut client,
-            &[("BGSAVE", "+Background…"), ("RENAME q a-longer-name", "+OK"), ("MOVE a-longer-name 1", ":1")],
-        );
-        server.restart();
-        check(
-            &mut server.connect(),
-            &[("DBSIZE", ":0"), ("SELECT 1", "+OK"), ("LLEN a-longer-name", &format!(":{len}"))],
-        );
-    }
+    let mut server = Node::start(&["--max-memory", "72MiB", "--eviction", "noeviction"]);
+    let mut client = server.connect();
+    let element = "e".repeat(1 << 20);
+    let len = (0..).take_while(|_| !client.run(&["RPUSH", "q", &element]).is_error()).count();
+    check(
+        &mut client,
+        &[("BGSAVE", "+Background…"), ("RENAME q a-longer-name", "+OK"), ("MOVE a-longer-name 1", ":1")],
+    );
+    server.restart();
+    check(
+        &mut server.connect(),
+        &[("DBSIZE", ":0"), ("SELECT 1", "+OK"), ("LLEN a-longer-name", &format!(":{len}"))],
+    );
 }
 
 #[test]

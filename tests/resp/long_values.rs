@@ -107,12 +107,9 @@ fn the_minimum_gain_rises_with_format_4_after_a_warning_unless_the_flag_sets_it(
             server.json("/v1/stats")["compression"]["min_gain_percent"]
         )
     };
-    let mut server = Node::start(&["--format-version", "3"]);
+    let mut server = Node::start(&["--compress-min-gain", "8"]);
     assert_eq!(stored_as(&server), "zstd 8");
     server.set_flags(&[]).restart();
-    assert_eq!(stored_as(&server), "zstd 8");
-    server.run("cluster upgrade --to 4").is(0, &["warning", "--compress-min-gain 8"]);
-    server.says("--compress-min-gain 8");
     assert!(server.get("k").unwrap() == base64);
     assert_eq!(stored_as(&server), "raw 30");
     server.set_flags(&["--compress-min-gain", "10%"]).restart();

@@ -1,4 +1,4 @@
-//! Revocations in a set with members of an earlier release, from 0.2.0 on.
+//! Revocations in a set with members of the last release.
 
 use std::path::Path;
 
@@ -66,8 +66,6 @@ fn old_and_new_members_revoke_and_neither_an_upgrade_nor_a_downgrade_restores_ac
         write_users(node, &lines);
     }
     let mut mixed = Mixed { set: set.start(), password: "first".into(), revoked: vec![String::new()] };
-    // Since 0.3.0, which brought format version 4, a node records the settings that it has applied.
-    let has_records = mixed.set[0].status()["format_version"].as_u64() >= Some(4);
     mixed.check();
     mixed.revoke(0, 0, 0);
 
@@ -82,16 +80,11 @@ fn old_and_new_members_revoke_and_neither_an_upgrade_nor_a_downgrade_restores_ac
     mixed.restart(1, new);
     mixed.restart(2, new);
 
-    // A node applies an edit of its file. Without a record it adopts the stored users instead.
+    // A node applies an edit of its file.
     lines.push("unknown >pw".into());
     write_users(&mut mixed.set[0], &lines);
-    if !has_records {
-        mixed.revoked.push("unknown pw".into());
-    }
     mixed.restart(0, new);
-    if has_records {
-        mixed.set.iter().for_each(|node| drop(wait_login(node, "unknown pw")));
-    }
+    mixed.set.iter().for_each(|node| drop(wait_login(node, "unknown pw")));
     mixed.revoke(5, 1, 2);
     mixed.restart(2, old);
     mixed.set.transfer(2);

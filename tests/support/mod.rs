@@ -22,6 +22,7 @@ pub mod lan;
 pub mod lanes;
 pub mod load;
 pub mod node;
+pub mod old_data;
 pub mod ports;
 pub mod process;
 pub mod relays;

@@ -1,11 +1,17 @@
-//! A directory that follows, joins or is restored has the format version of its source. New data has the newest.
+//! A directory that follows, joins or is restored has the format version of its source. New data has the newest, and older
+//! data gets version 4.
 
-use std::fs;
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    thread,
+};
 
 use emberkeep_storage::format::FORMAT_VERSION_LATEST;
 use serde_json::Value;
 
-use crate::support::{Cluster, Node, ReplyExt, Security, Site, wait::eventually};
+use crate::support::{Cluster, Node, ReplyExt, Security, Site, old_data, wait::eventually};
 
 fn format_of(node: &Node) -> Value {
     node.json("/v1/log/status")["format_version"].take()
@@ -21,11 +27,11 @@ fn fail_after_creating_the_data_set(node: &mut Node) {
 #[test]
 fn copies_take_the_format_of_their_source() {
     let site = Site::with(Security::MutualTls);
-    let primary = site.start("primary", &["--format-version", "2"]);
+    let primary = site.start("primary", &["--format-version", "4"]);
     let url = primary.url();
     let replica = primary.start_replica(&[]);
     replica.wait_ready();
-    for version in [2, 3] {
+    for version in [4, 5] {
         site.run(&format!("cluster upgrade --to {version} --url {url}")).is(0, &[]);
         eventually(|| format_of(&replica) == version);
         for (flag, backup) in [("", "directory"), ("--file ", "file")] {
@@ -33,16 +39,14 @@ fn copies_take_the_format_of_their_source() {
             site.run(&format!("backup {url} {flag}{backup}")).is(0, &[]);
             site.run(&format!("restore {backup} --to {copy}")).is(0, &[]);
             assert_eq!(format_of(&site.start(&copy, &[])), version, "{backup}");
-            // A file that preview 3 can read shows version 2 only by its content.
-            primary.say("RPUSH list element");
         }
     }
     let joined = site.start("joined", &["--join", &url]);
     joined.wait_ready();
-    eventually(|| format_of(&joined) == 3);
+    eventually(|| format_of(&joined) == 5);
 }
 
-/// Regression: the others stayed at version 1, in which their primary could not store its password.
+/// Regression: the others stayed at an older version.
 #[test]
 fn a_new_member_has_the_format_of_a_founder_that_dies_at_once() {
     let mut set = Cluster::plan(&Site::new(), &[3], &[]);
@@ -78,19 +82,76 @@ fn a_single_node_gets_the_newest_format_after_a_failed_first_startup() {
 /// Regression: it asked for version 2, and so did nothing.
 #[test]
 fn an_upgrade_without_a_version_chooses_the_newest() {
-    let node = Node::start(&["--format-version=3"]);
+    let node = Node::start(&["--format-version=4"]);
     let done = format!("all data has format version {FORMAT_VERSION_LATEST}");
-    node.run("cluster upgrade").is(0, &[&done, "--compress-min-gain"]);
+    node.run("cluster upgrade").is(0, &[&done]);
     assert_eq!(format_of(&node), FORMAT_VERSION_LATEST);
 
-    let node = Node::start(&["--format-version=3"]);
+    let node = Node::start(&["--format-version=4"]);
     assert_eq!(node.request("POST", "/cluster/upgrade", b"").json()["format_version"], FORMAT_VERSION_LATEST);
 }
 
+/// A node may keep the flag with which an earlier release has created its data.
 #[test]
-fn an_upgrade_from_version_4_does_not_warn_of_compression() {
-    let node = Node::start(&["--format-version=4"]);
-    let said = node.run("cluster upgrade").ok().unwrap();
-    assert!(!said.contains("warning"), "{said}");
-    assert_eq!(format_of(&node), FORMAT_VERSION_LATEST);
+fn a_format_that_is_not_written_any_more_means_version_4() {
+    let node = Node::start(&["--format-version=3"]);
+    node.run("cluster upgrade --to 3").is(0, &[]);
+    assert_eq!(format_of(&node), 4);
+}
+
+/// A stopped node whose data has format version 1.
+fn with_old_data() -> Node {
+    let node = Node::new(&[]);
+    old_data::write_backup(&node.site.path("backup"));
+    node.site.run(&format!("restore backup --to {}", node.data_dir.display())).is(0, &[]);
+    node
+}
+
+fn manifests(node: &Node) -> [Vec<u8>; 2] {
+    ["MANIFEST-0", "MANIFEST-1"].map(|name| fs::read(node.data_dir.join(name)).unwrap())
+}
+
+#[test]
+fn older_data_gets_version_4_from_the_server_but_not_from_a_tool_that_reads_it() {
+    let mut node = with_old_data();
+    let before = manifests(&node);
+    node.run_offline("wal verify").is(0, &[]);
+    assert!(manifests(&node) == before);
+    node.serve();
+    node.says("the data has format version 1");
+    node.says("--compress-min-gain 8");
+    assert_eq!(format_of(&node), 4);
+    node.restart();
+    assert_eq!(format_of(&node), 4);
+}
+
+/// Answers every request with a status as release 0.2.0 sends it. Returns its URL.
+fn start_old_peer() -> String {
+    let mut status = Node::start(&[]).json("/v1/log/status");
+    status.as_object_mut().unwrap().remove("run_id").unwrap();
+    let (listener, body) = (TcpListener::bind("127.0.0.1:0").unwrap(), status.to_string());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+            write!(
+                client,
+                "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .ok();
+        }
+    });
+    url
+}
+
+#[test]
+fn older_data_stays_unchanged_while_a_peer_runs_a_release_before_0_3() {
+    let (mut node, peer) = (with_old_data(), start_old_peer());
+    let before = manifests(&node);
+    for flag in ["--join", "--replica-of"] {
+        let said = node.set_flags(&[flag, &peer]).refused().ok().unwrap_err();
+        assert!(said.contains(&peer) && said.contains("to 0.3.0 first, or stop all nodes"), "{said}");
+        assert!(manifests(&node) == before, "{flag}");
+    }
 }

@@ -158,19 +158,15 @@ fn beyond_a_limit_the_error_names_the_setting() {
 }
 
 #[test]
-fn limits_rise_only_at_format_4_stay_in_their_range_and_never_fall() {
-    let mut node = Node::start(&["--format-version=3", "--max-value-size=16MiB"]);
-    assert_says(node.say("CONFIG SET max-value-size 32mb"), "cluster upgrade --to 4");
+fn limits_stay_in_their_range_and_never_fall() {
+    let mut node = Node::start(&["--max-value-size=16MiB"]);
     node.stop();
-    for (flag, why) in [
-        ("--max-key-size=8KiB", "cluster upgrade --to 4"),
-        ("--max-key-size=17KiB", "4KiB to 16KiB"),
-        ("--max-value-size=1MiB", "16MiB to 64MiB"),
-    ] {
+    for (flag, why) in
+        [("--max-key-size=17KiB", "4KiB to 16KiB"), ("--max-value-size=1MiB", "16MiB to 64MiB")]
+    {
         node.set_flags(&[flag]).refused().is(2, &[why]);
     }
     node.set_flags(&[]).serve();
-    node.run("cluster upgrade --to 4").is(0, &[]);
     assert_eq!(limits(&node), DEFAULTS);
     assert_says(node.say("CONFIG SET max-value-size 65mb"), "16MiB to 64MiB");
     node.insist("PATCH", "/v1/config", br#"{"max_key_size":"8KiB","max_value_size":"32MiB"}"#);

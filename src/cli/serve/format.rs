@@ -1,28 +1,70 @@
-//! The format version with which a new data set begins. Copies take that of their source instead.
+//! The format version at a startup: whether older data may be raised, and with which version a new data set begins. Copies take
+//! that of their source instead.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use emberkeep_client::PeerKey;
-use emberkeep_storage::{Lsn, ledger::Ledger};
-use futures_util::future::try_join_all;
+use emberkeep_client::{Address, PeerKey};
+use emberkeep_storage::{
+    Fsync, Lsn, compress::MIN_GAIN_DEFAULT, ledger::Ledger, manifest::ManifestStore, vfs::Vfs,
+};
+use futures_util::future::{join_all, try_join_all};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     node::{
         Node, Role,
         error::{Code, Error, Result},
-        upgrade::FORMAT_COLLECTIONS,
+        role::Decision,
+        upgrade::{FORMAT_MIN, UPGRADE_PATH},
     },
     replica_set::{
         driver::Start,
         timing::{BOOTSTRAP_PAUSE, HELLO_DEADLINE},
     },
-    replication::peer::Peer,
+    replication::peer::{Peer, status_of},
+    settings::Config,
     tool,
 };
 
 /// A founder without a disk gives up before its members do, because they would return with other ids.
 const MEMORY_ONLY_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Precedes the opening of the data, which raises an older format for good. Other nodes are asked only in that case.
+///
+/// # Errors
+/// `Unsupported` if a node that this one knows runs a release that could not read the data afterwards.
+pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<&PeerKey>) -> Result<()> {
+    let (engine, peers) = (&config.server.engine, &config.server.peers);
+    // The engine reports a MANIFEST that cannot be read.
+    let Ok(Some((manifest, _))) = ManifestStore::load(vfs, &engine.data_dir) else { return Ok(()) };
+    let version = manifest.current().format_version();
+    if version >= FORMAT_MIN || engine.fsync == Fsync::Off {
+        return Ok(());
+    }
+    let stored = Decision::load(&**vfs, &engine.data_dir)?;
+    let members =
+        stored.membership.and_then(|membership| membership.set).into_iter().flat_map(|set| set.members);
+    let mut known: Vec<Address> = members.filter_map(|(_, member)| member.http.parse().ok()).collect();
+    known.extend(peers.members.iter().chain(&peers.join).chain(&peers.replica_of).cloned());
+    known.extend(stored.follows.into_iter().chain(stored.replicas));
+    let answers = tool::runtime()?.block_on(join_all(known.iter().map(|node| status_of(node, key))));
+    for (node, answer) in known.iter().zip(answers) {
+        if answer.is_ok_and(|(_, extras)| extras.is_before_0_3()) {
+            let what = format!("{node} runs an earlier release, so the data was not opened; {UPGRADE_PATH}");
+            return Err(Error::new(Code::Unsupported, what));
+        }
+    }
+    tracing::warn!(
+        "the data has format version {version} and gets {FORMAT_MIN}, which releases before 0.3.0 cannot read"
+    );
+    if config.compress_min_gain.is_none() {
+        tracing::warn!(
+            "from now on a new value is compressed only if it shrinks by {MIN_GAIN_DEFAULT} %, so values such as base64 take more \
+             memory: start all nodes with --compress-min-gain 8 to keep compressing them"
+        );
+    }
+    Ok(())
+}
 
 /// Marks a new replica set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no
 /// upgrade. The other members follow the founder. A set that `joins` a cluster takes later versions from there. Returns whether the
@@ -53,12 +95,18 @@ pub(super) fn begin(
     let lost = |_| Error::new(Code::Io, "a member of the new replica set is gone: start this node again");
     let answers =
         tool::runtime()?.block_on(async { timeout(within, try_join_all(ask)).await }).map_err(lost)??;
-    let wanted = if joins { wanted.min(FORMAT_COLLECTIONS) } else { wanted };
+    if answers.iter().any(|format_max| *format_max < FORMAT_MIN) {
+        return Err(Error::new(
+            Code::Unsupported,
+            format!("a member runs an earlier release; {UPGRADE_PATH}"),
+        ));
+    }
+    let wanted = if joins { FORMAT_MIN } else { wanted };
     let version = answers.into_iter().fold(wanted, u16::min);
     node.engine().upgrade_format_to(version).map(|()| true).map_err(Error::from_engine)
 }
 
-/// Asks a member until it answers. A guess of version 1 would last, and leave the set unable to store its users.
+/// Asks a member until it answers. A guess would last until an operator raises the version.
 async fn format_max(http: &str, own: &str, key: Option<&PeerKey>, waiting: impl Fn(&str)) -> Result<u16> {
     let (peer, mut told) = (Peer::new(http.parse().map_err(Error::invalid)?, key.cloned()), String::new());
     loop {

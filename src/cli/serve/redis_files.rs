@@ -31,7 +31,6 @@ use crate::{
         error::{Code, Error, Result},
         import_mode::ImportState,
         key_rules::{KeyRules, RulesChange},
-        upgrade::FORMAT_ZONES,
     },
     resp::{Loader, RedisConf},
     settings::{Config, RedisFiles},
@@ -217,7 +216,7 @@ impl Load<'_> {
 
     /// Replaces all data.
     fn run(&self, files: &[PathBuf]) -> Result<()> {
-        let Load { node, config, redis_conf, runtime, .. } = *self;
+        let Load { node, redis_conf, runtime, .. } = *self;
         if !self.is_alone() {
             return Err(Error::invalid(ONLY_ALONE));
         }
@@ -229,8 +228,6 @@ impl Load<'_> {
             self.rehearse(files)?;
         }
         let engine = node.engine();
-        // The startup that created the directory may have ended before it set a version. A later one is the operator's choice.
-        engine.upgrade_format_to(config.new_format.min(FORMAT_ZONES)).map_err(Error::from_engine)?;
         self.note(LOADING)?;
         if replaces {
             tracing::info!(
@@ -274,8 +271,6 @@ impl Load<'_> {
         settings.data_dir.push("unused");
         let components = Components::os().map_err(Error::from_engine)?;
         let trial = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ())?);
-        let format = self.node.config().format_version().max(FORMAT_ZONES);
-        trial.engine().upgrade_format_to(format).map_err(Error::from_engine)?;
         let KeyRules { max_key_bytes, max_value_bytes, .. } = self.node.live().key_rules();
         let limits = RulesChange { max_key_bytes, max_value_bytes, ..RulesChange::default() };
         self.runtime.block_on(trial.live().change_rules(limits, None))?;

@@ -11,7 +11,6 @@ use crate::{
         Node,
         error::{Code, Error, Result},
         recovery::{RecoveryStep, Survivor},
-        upgrade::FORMAT_ZONES,
         zone_state::ZonedSet,
     },
     placement::zone_policy::ZonePolicy,
@@ -62,7 +61,6 @@ async fn lose_the_link_of(set: usize) {
     let [new, old] = [0, 1].map(|at| world.running(at).unwrap().0);
     let link = Arc::new(Link { old: old.node.clone(), has_failed: false.into(), is_repaired: false.into() });
     [&new, &old][set].node.topology().share_zones(Arc::<Link>::downgrade(&link));
-    new.node.config().upgrade_format_to(FORMAT_ZONES).await.unwrap();
     new.node
         .topology()
         .store_zone_policy(ZonePolicy { voting: ["east".to_owned()].into(), ..ZonePolicy::default() })

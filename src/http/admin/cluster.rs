@@ -18,7 +18,7 @@ use crate::{
     node::{
         Topology,
         error::{Code, Error},
-        upgrade::{FORMAT_COLLECTIONS, FORMAT_MAX},
+        upgrade::FORMAT_MAX,
     },
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
     replies::{
@@ -122,10 +122,9 @@ pub(crate) async fn forget(State(app): Shared, request: Request) -> Result<Respo
 pub(crate) async fn upgrade(State(app): Shared, request: Request) -> Result<Response> {
     let query = Query::parse(request.uri().query(), &["to"])?;
     let version = query.text("to")?.map_or(Some(FORMAT_MAX), |text| text.parse().ok());
-    let version = version.filter(|version| (FORMAT_COLLECTIONS..=FORMAT_MAX).contains(version));
-    let version = version.ok_or_else(|| {
-        Error::invalid(format!("to must be a format version from {FORMAT_COLLECTIONS} to {FORMAT_MAX}"))
-    })?;
+    let version = version.filter(|version| (2..=FORMAT_MAX).contains(version));
+    let version = version
+        .ok_or_else(|| Error::invalid(format!("to must be a format version from 2 to {FORMAT_MAX}")))?;
     match &app.cluster {
         Some(cluster) => cluster.upgrade_format(version).await?,
         None => app.node.config().upgrade_format_to(version).await?,

@@ -12,7 +12,10 @@ use axum::{
 };
 use emberkeep_client::Address;
 
-use super::{log::remote_host, upgrade};
+use super::{
+    log::{refuse_old_node, remote_host},
+    upgrade,
+};
 use crate::{
     cluster,
     http::{
@@ -48,6 +51,7 @@ pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result
         return Err(Error::new(Code::NoMember, "another node has this address now").into());
     }
     upgrade::check(&request, PROTOCOL)?;
+    refuse_old_node(&request)?;
     Ok(upgrade::switch(&mut request, PROTOCOL, move |io| members.serve(move || take_over(io))))
 }
 
@@ -91,6 +95,7 @@ pub(crate) async fn cluster_link(State(app): Shared, mut request: Request) -> Re
         app.cluster.clone().ok_or_else(|| Error::new(Code::NoMember, "this node cannot be in a cluster"))?;
     let host = remote_host(&request);
     upgrade::check(&request, cluster::PROTOCOL)?;
+    refuse_old_node(&request)?;
     Ok(upgrade::switch(&mut request, cluster::PROTOCOL, move |io| cluster.serve(host, move || take_over(io))))
 }
 

@@ -14,7 +14,7 @@
 //! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
 //! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
 //!
-//! An upgraded data set sends its log and its snapshots only to callers whose header `emberkeep-format` says that they read it.
+//! A node sends its log and its snapshots only to callers whose header `emberkeep-format` says that they read its format.
 
 use std::{sync::Arc, task::Poll, time::Duration};
 
@@ -41,7 +41,7 @@ use crate::{
         error::{Code, Error},
         replication::Advertised,
         run_blocking,
-        upgrade::{FORMAT_HEADER, FORMAT_OPERATIONS, too_new},
+        upgrade::{FORMAT_HEADER, FORMAT_MIN, too_new},
     },
     replication::{
         failover::Notice,
@@ -195,9 +195,6 @@ pub(crate) async fn file(State(app): Shared, request: Request) -> Result<Respons
     let from: u64 =
         from.ok_or_else(|| Error::invalid(format!("a range must be bytes=FROM-, got={range:?}")))?;
     let snapshot = app.source.fetch(Lsn(begin))?;
-    if !takes_leases(&request) {
-        app.source.await_log_request(Lsn(begin));
-    }
     let len = snapshot
         .file_len(file)
         .ok_or_else(|| Error::invalid(format!("there is no such file, file={file}")))?;
@@ -243,9 +240,6 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     refuse_old(app.node.config(), format_max)?;
     let (source, place) = (app.source.clone(), app.source.place()?);
     let log = run_blocking(move || source.log(after)).await?;
-    if !takes_leases(&request) {
-        app.source.note_log_request(log.position().lsn);
-    }
     let max_memory = request.headers().get(MAX_MEMORY_HEADER).and_then(|max| max.to_str().ok()?.parse().ok());
     let max_memory = max_memory.unwrap_or(u64::MAX);
     let reader = Reader { replica, max_memory, pass: request.extensions().get::<Pass>().cloned() };
@@ -279,16 +273,17 @@ fn format_max(request: &Request) -> u16 {
     request.headers().get(FORMAT_HEADER).and_then(|format| format.to_str().ok()?.parse().ok()).unwrap_or(1)
 }
 
-/// Whether the caller takes leases. They were introduced in the release that reads `FORMAT_OPERATIONS`.
-fn takes_leases(request: &Request) -> bool {
-    format_max(request) >= FORMAT_OPERATIONS
+/// Refuses a link from a release that this one cannot run beside.
+pub(super) fn refuse_old_node(request: &Request) -> Result<()> {
+    let format_max = format_max(request);
+    if format_max < FORMAT_MIN { Err(Error::invalid(too_new(FORMAT_MIN, format_max)).into()) } else { Ok(()) }
 }
 
 /// Refuses a caller that cannot read the format of the data. The error is not `NeedsUpgrade`: a replica takes status 409 for a
 /// fork, and would advise discarding data.
 fn refuse_old(config: &ConfigStore, format_max: u16) -> Result<()> {
     let version = config.format_version();
-    if version > format_max { Err(Error::invalid(too_new(version)).into()) } else { Ok(()) }
+    if version > format_max { Err(Error::invalid(too_new(version, format_max)).into()) } else { Ok(()) }
 }
 
 pub(crate) fn remote_host(request: &Request) -> String {

@@ -66,8 +66,7 @@ impl Access {
     }
 
     async fn current_revision(&self) -> Option<u64> {
-        let told = self.way_to_users()?.revision().await.ok()?;
-        told.or_else(|| (!self.may_lack_keys()).then(|| self.users_revision()))
+        self.way_to_users()?.revision().await.ok()
     }
 
     /// Pauses before a password is removed. The caller's own login gets longer, because it may be the first on a new link.

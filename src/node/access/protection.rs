@@ -16,7 +16,6 @@ use emberkeep_storage::Role;
 use tokio::{sync::Notify, time::timeout};
 
 use super::Access;
-use crate::node::configuration::upgrade::FORMAT_ZONES;
 
 /// The interval between two checks if no request is held.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -128,9 +127,6 @@ impl Access {
 
     /// Only counts users that this node can store. A later set gets the users with its slots, and serves while the first set is down.
     fn lacks_own_users(&self) -> bool {
-        self.keys().has_local_users
-            && self.config.format_version() >= FORMAT_ZONES
-            && !self.is_later_set()
-            && !self.topology.is_fenced()
+        self.keys().has_local_users && !self.is_later_set() && !self.topology.is_fenced()
     }
 }

@@ -17,7 +17,6 @@ use crate::{
     node::{
         configuration::{
             document::refuse_if_fenced,
-            upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES},
             users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
         },
         error::{Code, Error, Result},
@@ -39,8 +38,8 @@ pub(crate) trait ForwardUsers: Send + Sync {
     /// Runs `Access::store_users` on that node.
     fn forward(self: Arc<Self>, next: Users, by: Option<Caller>) -> BoxFuture<'static, Result<Users>>;
 
-    /// Requests the revision of that node's users. `None`: its release does not support the request.
-    fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<Option<u64>>>;
+    /// Requests the revision of that node's users.
+    fn revision(self: Arc<Self>) -> BoxFuture<'static, Result<u64>>;
 }
 
 impl Access {
@@ -99,7 +98,7 @@ impl Access {
         audit(&merged(&before), &merged(&self.keys()), Some(&by.caller()));
         // The operator may have just loaded this file on the primary too.
         if let Some(way) = self.way_to_users()
-            && let Ok(Some(revision)) = way.revision().await
+            && let Ok(revision) = way.revision().await
             && self.await_users(revision).await.is_ok()
         {
             self.observe_users(Some(&mut None)).await;
@@ -189,7 +188,6 @@ impl Access {
                 return Ok((document.users.clone(), None));
             }
             refuse_if_fenced(document.is_fenced || self.topology.distrusts_map())?;
-            self.config.require_format(FORMAT_ZONES, "stored users")?;
             if next.restricts_default() && needs_peer_key {
                 return Err(Error::invalid(NEEDS_PEER_KEY));
             }
@@ -203,9 +201,7 @@ impl Access {
             }
             next.revoked.clone_from(&document.users.revoked);
             let grants_more = self.grants_more(&document.users, &next);
-            if self.config.format_version() >= FORMAT_OPERATIONS {
-                next.note_revoked(&document.users);
-            }
+            next.note_revoked(&document.users);
             let before = std::mem::replace(&mut document.users, next.clone());
             if grants_more {
                 if json_len(&next) > next.len_max() {
@@ -257,7 +253,7 @@ fn audit(before: &Users, after: &Users, by: Option<&Caller>) {
     let users = names.join(" ");
     names.retain(|name| *name != DEFAULT_USER && !after.all.contains_key(*name));
     if !users.is_empty() {
-        let by = by.map_or("a node's settings, or a member of release 0.2.0", |caller| &caller.name);
+        let by = by.map_or("a node's settings", |caller| &caller.name);
         tracing::info!(target: "audit", users, deleted = names.join(" "), by, "users were changed");
     }
 }

@@ -97,8 +97,7 @@ impl Access {
         let (mut seen, mut current_users, mut warned) = (None, None, Vec::new());
         while observes || retry_at.is_some() {
             let (is_current, is_replica) = (!self.may_lack_keys(), self.is_plain_replica());
-            let state =
-                Some((self.users_revision(), self.log.role(), self.config.format_version(), is_current));
+            let state = Some((self.users_revision(), self.log.role(), is_current));
             if std::mem::replace(&mut seen, state) != state {
                 if observes {
                     let _turn = self.changing.lock().await;

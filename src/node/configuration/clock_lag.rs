@@ -17,8 +17,6 @@ use crate::node::{
 
 /// A smaller change is not stored.
 const CHANGE_MIN_MS: u64 = 2000;
-/// A smaller lag is not worth an upgrade of the format, from which there is no way back.
-const UPGRADE_MIN_MS: u64 = 60_000;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const FLUSH_DEADLINE: Duration = Duration::from_secs(3);
 const FLUSH_POLL: Duration = Duration::from_millis(100);
@@ -79,25 +77,19 @@ impl ConfigStore {
         (lag_ms.abs_diff(stored) >= CHANGE_MIN_MS).then_some(lag_ms)
     }
 
-    fn may_store(&self, lag_ms: u64) -> bool {
-        self.is_upgraded() || lag_ms >= UPGRADE_MIN_MS
-    }
-
     /// Stores the lag if it has changed.
     ///
     /// # Errors
-    /// `NeedsUpgrade`; those of a write.
+    /// The errors of a write.
     pub async fn store_clock_lag(&self) -> Result<()> {
-        let wanted = || self.unstored_lag().filter(|lag_ms| self.may_store(*lag_ms));
-        let Some(mut lag_ms) = wanted() else { return Ok(()) };
+        let Some(mut lag_ms) = self.unstored_lag() else { return Ok(()) };
         while self.storage.engine.is_member() {
             sleep(SET_SETTLES).await;
-            let Some(again) = wanted() else { return Ok(()) };
+            let Some(again) = self.unstored_lag() else { return Ok(()) };
             if mem::replace(&mut lag_ms, again).abs_diff(again) < CHANGE_MIN_MS {
                 break;
             }
         }
-        self.upgrade_format().await?;
         let ((), barrier) = self.change_document(|document| {
             document.clock_lag = ClockLag(lag_ms);
             Ok(())
@@ -151,8 +143,7 @@ impl ConfigStore {
     pub(in crate::node) fn clock_check(&self) -> Option<Check> {
         let what = "a change of the system clock is not stored yet, so a restart would change TTLs";
         let lag_ms = self.unstored_lag()?;
-        let remedy = if self.may_store(lag_ms) { "" } else { ": run `emberkeep cluster upgrade`" };
-        Some(("clock", Status::Warn, format!("{what}{remedy}, lag_ms={lag_ms}")))
+        Some(("clock", Status::Warn, format!("{what}, lag_ms={lag_ms}")))
     }
 }
 
@@ -204,17 +195,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_lag_keeps_the_way_back_to_the_last_release() {
+    async fn a_lag_of_some_seconds_is_reported_until_it_is_stored() {
         let clock = SimClock::new();
         let node = Node::simulated_with(&SimDisk::new(), Arc::new(clock.clone()));
         let write = Write { expiry: Expiry::In(MINUTE), ..Write::new(b"v") };
         node.engine.put("session", write).unwrap().wait().unwrap();
         clock.jump_wall(5000);
+        assert!(node.config().clock_check().is_some());
         store(&node).await;
-        assert_eq!(node.config().format_version(), 1);
-        assert!(node.config().clock_check().unwrap().2.contains("cluster upgrade"));
-        node.config().upgrade_format().await.unwrap();
-        store(&node).await;
+        assert!(node.config().clock_check().is_none());
         assert_eq!(node.config().clock_lag().span(), Duration::from_secs(5));
     }
 

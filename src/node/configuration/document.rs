@@ -15,7 +15,6 @@ use super::{
     joins::Joins,
     key_rules::KeyRules,
     set_settings::Stored,
-    upgrade::{FORMAT_COLLECTIONS, FORMAT_OPERATIONS, FORMAT_ZONES},
     users::{Users, json_len},
 };
 use crate::{
@@ -24,6 +23,12 @@ use crate::{
     sync::MutexGuard,
 };
 
+/// The format version that added functions and the lag of the clock.
+const FORMAT_FUNCTIONS: u16 = 2;
+/// The format version that added zones, users, imports, and the steps of the autoscaler.
+const FORMAT_ZONES: u16 = 3;
+/// The format version that added joins, revocations, key rules and takeovers.
+const FORMAT_OPERATIONS: u16 = 4;
 /// The format version that stores `--max-items`.
 const FORMAT_ITEMS: u16 = 5;
 /// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
@@ -53,34 +58,27 @@ pub(in crate::node) struct Document {
     /// The limits, the eviction policy, and the notifications of a replica set.
     #[serde(default, skip_serializing_if = "Stored::is_empty")]
     pub settings: Stored,
-    /// The libraries of `FUNCTION LOAD`, as `functions` encodes them. Only in format version 2.
+    /// The libraries of `FUNCTION LOAD`, as `functions` encodes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub functions: Option<String>,
-    /// Only in format version 2.
     #[serde(default, skip_serializing_if = "ClockLag::is_zero")]
     pub clock_lag: ClockLag,
-    /// Only in format version 3.
     #[serde(default, skip_serializing_if = "StoredZones::is_empty")]
     pub zones: StoredZones,
-    /// Only in format version 3.
     #[serde(default, skip_serializing_if = "Scaling::is_empty")]
     pub scaling: Scaling,
-    /// Only in format version 3.
     #[serde(default, skip_serializing_if = "Users::is_empty")]
     pub users: Users,
-    /// The last import. Only in format version 3.
+    /// The last import.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import: Option<Import>,
-    /// Only in format version 4.
     #[serde(default, skip_serializing_if = "Joins::is_empty")]
     pub joins: Joins,
-    /// Only in format version 4.
     #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
     pub key_rules: KeyRules,
-    /// Only in format version 4.
     #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
     pub takeovers: Takeovers,
-    /// This set takes over, and the cluster has not accepted it yet. Only in format version 4.
+    /// This set takes over, and the cluster has not accepted it yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_over: bool,
 }
@@ -191,7 +189,7 @@ impl Document {
         {
             FORMAT_ZONES
         } else if self.functions.is_some() || !self.clock_lag.is_zero() {
-            FORMAT_COLLECTIONS
+            FORMAT_FUNCTIONS
         } else {
             0
         }
@@ -359,12 +357,6 @@ impl ConfigStore {
         let before = self.storage.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
-        if self.format_version() < FORMAT_OPERATIONS {
-            // The first set of a cluster may have that format before this one.
-            document.users.revoked.clear();
-            document.takeovers.clear();
-            document.takes_over = false;
-        }
         if self.format_version() < FORMAT_ITEMS {
             document.settings.max_items = None;
         }

@@ -1,7 +1,5 @@
 //! The libraries of `FUNCTION LOAD`. Libraries are part of the configuration of the data set, so they survive a restart, a flush
 //! and a failover, and are in every backup.
-//!
-//! Preview 2 cannot read a configuration that has them. So the first one needs format version 2.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -125,19 +123,15 @@ impl ConfigStore {
         Ok(known.1.clone())
     }
 
-    /// Changes the libraries, and waits until that is durable. An error of `change` changes nothing. To add one, first call
-    /// [`upgrade_format`](Self::upgrade_format).
+    /// Changes the libraries, and waits until that is durable. An error of `change` changes nothing.
     ///
     /// # Errors
-    /// The errors of `change`, and of a write; `InvalidArgument` if the libraries are too long; `NeedsUpgrade`.
+    /// The errors of `change`, and of a write; `InvalidArgument` if the libraries are too long.
     pub async fn change_functions(&self, change: impl FnOnce(&mut Vec<Library>) -> Result<()>) -> Result<()> {
         let ((), barrier) = self.change_document(|document| {
             let mut libraries = decode(document.functions.as_deref())?;
             let count = libraries.len();
             change(&mut libraries)?;
-            if !libraries.is_empty() && !self.is_upgraded() {
-                return Err(Error::new(Code::NeedsUpgrade, "functions need format version 2"));
-            }
             document.functions = encode(&libraries)?;
             if libraries.len() < count.max(1) { Ok(()) } else { document.check_room() }
         })?;

@@ -8,11 +8,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigStore, upgrade::FORMAT_OPERATIONS};
+use super::ConfigStore;
 use crate::node::{blocking::run_blocking, error::Result};
-
-/// Why a member cannot replace another one. `cluster replace` recognises it, also in the replies of earlier releases.
-pub(crate) const IS_MEMBER: &str = "is in the set already, so it cannot replace a node";
 
 /// The plan of a set for one new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,21 +27,16 @@ pub(crate) struct Join {
 pub(crate) type Joins = BTreeMap<u64, Join>;
 
 impl ConfigStore {
-    /// Whether the format of the data has room for joins.
-    pub fn stores_joins(&self) -> bool {
-        self.format_version() >= FORMAT_OPERATIONS
-    }
-
     pub fn stored_joins(&self) -> Joins {
         self.cached_document().joins.clone()
     }
 
-    /// Replaces the stored joins, if the format has them, and waits for the commit.
+    /// Replaces the stored joins, and waits for the commit.
     ///
     /// # Errors
     /// The errors of a write.
     pub async fn store_joins(self: &Arc<Self>, joins: Joins) -> Result<()> {
-        if !self.stores_joins() || self.stored_joins() == joins {
+        if self.stored_joins() == joins {
             return Ok(());
         }
         let config = self.clone();

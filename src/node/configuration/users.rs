@@ -153,7 +153,7 @@ pub(crate) struct Users {
     pub all: UserMap,
     /// A digest of the definition that was last taken from any node's settings. No node applies that definition again.
     pub configured: BTreeMap<String, String>,
-    /// The [`fingerprints`] of the last removed passwords, the oldest first, for nodes that were down meanwhile. Only in format version 4.
+    /// The [`fingerprints`] of the last removed passwords, the oldest first, for nodes that were down meanwhile.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<String>,
 }

@@ -189,7 +189,6 @@ mod tests {
     fn an_incomplete_collection_is_deleted_unless_a_client_has_written_to_it() {
         for (pushes, left) in [(0, 0), (1, 2)] {
             let node = Node::simulated();
-            node.engine.upgrade_format().unwrap();
             let push = |count| {
                 let len = node.engine.transact(&mut AckBarrier::default(), |tx| {
                     let mut jobs = tx.edit("jobs".into(), DataType::List)?;

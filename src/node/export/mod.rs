@@ -187,7 +187,6 @@ impl Exports {
         Ok(Saved { keys, bytes })
     }
 
-    /// Fails with `NeedsUpgrade`, before it stores anything, if the file has a collection and the data set cannot hold one.
     pub(super) fn load(&self, engine: &Engine, name: &ExportName) -> Result<Loaded> {
         let dir = self.dir();
         check_kind(&*self.vfs, &dir, name)?;
@@ -197,19 +196,12 @@ impl Exports {
             let mut source = file::open(&*self.vfs, &path).map_err(|e| failed("open", &path, e))?;
             read_items(name.format, &mut source, len_max, visit)
         };
-        let (mut number, mut has_collections) = (0u64, false);
+        let mut number = 0u64;
         read(&mut |item| {
             number += 1;
-            has_collections |= matches!(item, Item::Part(_));
             verify(engine, &item).map_err(|why| damaged(format!("{why}, record={number}")))
         })
         .map_err(|e| Error::new(e.code(), format!("nothing was loaded: {}", e.detail())))?;
-        if has_collections && engine.format_version() == 1 {
-            return Err(Error::new(
-                Code::NeedsUpgrade,
-                "nothing was loaded: collections need format version 2",
-            ));
-        }
         let mut storing = Storing::new(engine);
         // An error of the disk or the log, or the file was changed between the two passes.
         let Err(e) = read(&mut |item| storing.store(item)) else { return storing.finish() };

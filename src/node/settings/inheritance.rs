@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LiveSettings, of_set::accept_excess};
 use crate::node::{
-    configuration::{document::is_joined, set_settings::Values, upgrade::FORMAT_OPERATIONS},
+    configuration::{document::is_joined, set_settings::Values},
     error::Result,
     report::{Check, Status},
 };
@@ -34,23 +34,14 @@ impl LiveSettings {
         })
     }
 
-    /// Stores an inheritance in the log of this set, and applies it. May be repeated. `needs_format`: zones or the
-    /// autoscaler would not work without the format of the cluster, so the join is retried instead.
+    /// Stores an inheritance in the log of this set, and applies it. May be repeated.
     pub async fn inherit(
         self: &Arc<Self>,
         Inheritance { eviction, notifications, functions, format }: Inheritance,
-        needs_format: bool,
     ) -> Result<()> {
         let own = self.inheritance()?;
-        // Up to version 3, an earlier release among the members keeps the version, and the set still works.
-        if let Err(error) = self.config.upgrade_format_to(format).await {
-            if needs_format || format >= FORMAT_OPERATIONS {
-                return Err(error);
-            }
-            tracing::warn!("this set keeps an older format than its cluster: {error}");
-        }
+        self.config.upgrade_format_to(format).await?;
         if functions != own.functions {
-            self.config.upgrade_format().await?;
             let ((), barrier) = self.config.change_document(|document| {
                 document.functions = functions;
                 Ok(())

@@ -32,7 +32,6 @@ use crate::{
         configuration::{
             document::{Document, FENCED, StoredKey, refuse_if_fenced},
             key_rules::KeyRules,
-            upgrade::{FORMAT_OPERATIONS, FORMAT_ZONES},
             users::Users,
         },
         error::{Code, Error, Result},
@@ -549,15 +548,9 @@ impl Topology {
                 (None, None) => false,
             };
             if is_new {
-                if !common.key_rules.is_empty() {
-                    // With the map alone, this set could take keys that it does not protect.
-                    self.config.require_format(FORMAT_OPERATIONS, "the stored settings of the cluster")?;
-                }
                 common.share_keys(document);
                 document.takeovers = common.takeovers;
-                if self.config.format_version() >= FORMAT_ZONES {
-                    (document.zones.policy, document.scaling) = (common.zones, common.scaling);
-                }
+                (document.zones.policy, document.scaling) = (common.zones, common.scaling);
             }
             Ok(())
         })?;

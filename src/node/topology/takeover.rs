@@ -1,10 +1,10 @@
 //! A *takeover*: a promoted read replica, an attached copy or a recovered member replaces the nodes of a set in a cluster.
 //!
-//! The successor may have the addresses of the old nodes. So from format version 4 the first set records each set's last takeover.
+//! The successor may have the addresses of the old nodes. So the first set records each set's last takeover.
 //! The replaced nodes have an older map than that, and lack the successor's run. A move to new addresses is recorded in the same way,
 //! because a clone of the set's disks makes the same report.
 //!
-//! A node has a [`Claim`] from its own files. From format version 4 its primary also stores it in the configuration, for the other
+//! A node has a [`Claim`] from its own files. Its primary also stores it in the configuration, for the other
 //! members and for later startups. A fence is no claim, because a directory that was only moved has one too.
 
 use std::{sync::atomic::Ordering, time::Duration};
@@ -22,7 +22,6 @@ use super::{
 pub(crate) use crate::node::configuration::document::Takeovers;
 use crate::{
     node::{
-        configuration::upgrade::FORMAT_OPERATIONS,
         error::{Error, Result},
         replication::show_id,
     },
@@ -94,9 +93,11 @@ impl Topology {
     /// # Errors
     /// The errors of a write.
     pub(crate) fn store_claim(&self) -> Result<AckBarrier> {
-        let is_due =
-            self.own_claim() == Some(Claim::Firm) && self.config.format_version() >= FORMAT_OPERATIONS;
-        if is_due { self.set_takes_over(true) } else { Ok(AckBarrier::default()) }
+        if self.own_claim() == Some(Claim::Firm) {
+            self.set_takes_over(true)
+        } else {
+            Ok(AckBarrier::default())
+        }
     }
 
     /// Removes the claim from the configuration.
@@ -132,11 +133,7 @@ impl Topology {
     pub(crate) fn has_spent_claim(&self) -> bool {
         let Some((_, claimed_at)) = self.cluster.claim.read().clone() else { return false };
         let Some(own) = self.placement().filter(|_| self.log.is_member()) else { return false };
-        // Older formats keep only the new epoch.
-        let accepted_at = match self.config.format_version() {
-            FORMAT_OPERATIONS.. => self.takeovers().get(&own.own).map(|(epoch, _)| *epoch),
-            _ => Some(own.map.epoch),
-        };
+        let accepted_at = self.takeovers().get(&own.own).map(|(epoch, _)| *epoch);
         accepted_at > Some(claimed_at)
     }
 
@@ -222,7 +219,7 @@ impl Topology {
     }
 
     /// Records on the first set that a node with this [`short_run`](Self::short_run) has taken over `set`, or has moved it to new
-    /// addresses. Older formats keep only the new epoch, which ends an [inherited map](Self::has_inherited_map).
+    /// addresses. Older data has only the new epoch, which ends an [inherited map](Self::has_inherited_map).
     ///
     /// # Errors
     /// The errors of a write.

@@ -17,11 +17,8 @@ use super::{
 };
 use crate::{
     node::{
-        configuration::{
-            document::{StoredZones, refuse_if_fenced},
-            upgrade::FORMAT_ZONES,
-        },
-        error::{Code, Error, Result},
+        configuration::document::{StoredZones, refuse_if_fenced},
+        error::Result,
     },
     placement::{
         Advertised,
@@ -48,18 +45,6 @@ pub(super) struct Zones {
     restart: watch::Sender<bool>,
 }
 
-/// # Errors
-/// `NeedsUpgrade` if data of this format version cannot store zones.
-pub(crate) fn check_format(version: u16) -> Result<()> {
-    if version >= FORMAT_ZONES {
-        return Ok(());
-    }
-    let what = format!(
-        "zones need format version {FORMAT_ZONES}: upgrade all nodes, and run `cluster upgrade --to {FORMAT_ZONES}`"
-    );
-    Err(Error::new(Code::NeedsUpgrade, what))
-}
-
 impl Topology {
     /// The value of `--zone`.
     pub fn zone(&self) -> Option<&String> {
@@ -71,9 +56,8 @@ impl Topology {
     }
 
     /// # Errors
-    /// `NeedsUpgrade`, and the errors of a write.
+    /// The errors of a write.
     pub fn store_member_zones(&self, members: BTreeMap<u64, String>) -> Result<AckBarrier> {
-        check_format(self.config.format_version())?;
         let ((), barrier) = self.config.change_document(|document| {
             document.zones.members = members;
             Ok(())
@@ -84,9 +68,8 @@ impl Topology {
     /// Stores a policy under the next revision, on the first set or the only one. The others learn it with the map.
     ///
     /// # Errors
-    /// `NeedsUpgrade`, and the errors of a write.
+    /// The errors of a write.
     pub async fn store_zone_policy(&self, policy: ZonePolicy) -> Result<ZonePolicy> {
-        check_format(self.config.format_version())?;
         let (stored, barrier) = self.config.change_document(|document| {
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             document.placement.iter_mut().for_each(|placement| placement.map.epoch += 1);

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     node::{
         error::{Error, Result},
-        joins::{IS_MEMBER, Join},
+        joins::Join,
         operations::UNDO_AFTER,
         role::Member,
     },
@@ -196,14 +196,16 @@ impl PeerHandlers {
         let former: Vec<u64> = members.keys().filter(is_former).copied().collect();
         old.extend(former);
         old.retain(|old| members.contains_key(old));
-        // Before format 4, an interrupted replacement can leave one voter too many.
+        // Older data may have one voter too many, from an interrupted replacement.
         let left = voters.difference(&old).count();
         let shrinks = left < voters.len()
             && (left < VOTERS_MIN || replaces != Replaces::Itself && left.is_multiple_of(2));
         let loses_vote = self.consensus.is_remote(id) && left < voters.len();
         if old.contains(&id) || voters.contains(&id) && shrinks || loses_vote {
             let remedy = "start a new one with an empty directory, or run `cluster remove` for the old one";
-            return Err(Error::invalid(format!("{http} {IS_MEMBER}: {remedy}, name={}", members[&id].name)));
+            // The tool of release 0.3.0 matches these words.
+            let what = "is in the set already, so it cannot replace a node";
+            return Err(Error::invalid(format!("{http} {what}: {remedy}, name={}", members[&id].name)));
         }
         if old.contains(&self.consensus.id()) {
             return Err(Error::invalid(format!("{} {IS_PRIMARY}", members[&self.consensus.id()].name)));

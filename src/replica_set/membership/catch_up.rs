@@ -26,9 +26,7 @@ impl CatchUp {
     }
 
     /// Notes the progress of a member that does not follow the log yet. Returns what holds it up.
-    ///
-    /// `reports_copies`: its release is known to report its copy as an operation.
-    pub fn observe(&mut self, id: u64, facts: &Facts, reports_copies: bool) -> Option<String> {
+    pub fn observe(&mut self, id: u64, facts: &Facts) -> Option<String> {
         if !facts.reports.contains_key(&id) {
             return Some("it does not answer".to_owned());
         }
@@ -44,9 +42,7 @@ impl CatchUp {
         let reached = (self.reached.0.max(known.index), self.reached.1.max(applied(id)));
         let has_advanced = std::mem::replace(&mut self.reached, reached) != reached;
         let (copy, problem) = (copy_of(id, facts), facts.problem(id));
-        let may_copy_silently =
-            !reports_copies && copy.is_none() && known.answers && known.behind.is_none() && problem.is_none();
-        if has_advanced || may_copy_silently || copy.map_or_else(|| awaits_turn(id, facts), is_active) {
+        if has_advanced || copy.map_or_else(|| awaits_turn(id, facts), is_active) {
             self.progress.advance();
         }
         // A copy that begins again and again is no progress.
@@ -100,7 +96,7 @@ mod tests {
             tokio::time::advance(Duration::from_secs(1)).await;
             let own = Report { applied: 1000 + 10 * second, ..Report::default() };
             let reports = [(0, Some(own)), (1, Some(report(second)))].into();
-            obstacle = catch_up.observe(1, &Facts { reports, ..Facts::default() }, true);
+            obstacle = catch_up.observe(1, &Facts { reports, ..Facts::default() });
         }
         (catch_up.progress.idle() >= UNDO_AFTER, obstacle)
     }

@@ -5,8 +5,8 @@
 //!    join is undone if it makes no progress, or if a member returns that was taken for dead.
 //! 3. The join is deleted.
 //!
-//! Every step follows from the membership and the joins, so any primary continues. Before format 4 a join is only in the memory of
-//! its primary, and the next one derives what it can. A learner without a join is never dropped: it may be a founding member.
+//! Every step follows from the membership and the joins, so any primary continues. For a learner without a join, as in older data, it
+//! derives what it can. Such a learner is never dropped: it may be a founding member.
 
 mod unassigned;
 
@@ -204,7 +204,7 @@ impl PeerHandlers {
         let catch_up = state.catch_ups.entry(id).or_insert_with(begin);
         let obstacle = match self.consensus.follows(id) {
             true => None,
-            false => catch_up.observe(id, facts, self.node.config().stores_joins()),
+            false => catch_up.observe(id, facts),
         };
         (catch_up.progress.clone(), obstacle)
     }

@@ -10,25 +10,23 @@ pub(crate) const STATUS: u8 = 3;
 pub(crate) const WAIT: u8 = 4;
 /// Keys that were read on the sender, as `Engine::take_hits` returns them.
 pub(crate) const HITS: u8 = 5;
-/// Asks for a `Report`, in JSON. The request may ask to reserve disk space for a write of some bytes: u64, little-endian. Preview 2
-/// refuses this and the next one.
+/// Asks for a `Report`, in JSON. The request may ask to reserve disk space for a write of some bytes: u64, little-endian.
 pub(crate) const REPORT: u8 = 6;
 /// Asks the primary to change settings: `Values`, answered with an `Outcome`, both in JSON.
 pub(crate) const CHANGE: u8 = 7;
-/// Asks whether a member reads format version 2. Answered with its replicas that do not, as texts in JSON. Preview 2 refuses it.
+/// [`CAN_UPGRADE_TO`], as release 0.3.0 sends it for version 2.
 pub(crate) const CAN_UPGRADE: u8 = 8;
-/// Lets a member mark its directory with that version.
+/// [`UPGRADE_TO`], as release 0.3.0 sends it for version 2.
 pub(crate) const UPGRADE: u8 = 9;
-/// Asks the primary to take the vote from a damaged member: its id, u64, little-endian. Releases up to preview 3 refuse it.
+/// Asks the primary to take the vote from a damaged member: its id, u64, little-endian.
 pub(crate) const RETIRE: u8 = 10;
-/// Asks the primary for its commit position. The request has the last LSN of the follower; both are u64, little-endian. Releases up to
-/// preview 3 refuse it.
+/// Asks the primary for its commit position. The request has the last LSN of the follower; both are u64, little-endian.
 pub(crate) const READ_INDEX: u8 = 11;
-/// [`CAN_UPGRADE`] for the version in the request, u16, little-endian. Preview 3 would ignore it there, and refuses this.
+/// Asks whether a member reads a format version: u16, little-endian. Answered with its replicas that do not, as texts in JSON.
 pub(crate) const CAN_UPGRADE_TO: u8 = 12;
-/// [`UPGRADE`] to the version in the request, encoded as in [`CAN_UPGRADE_TO`] and separate for the same reason.
+/// Lets a member mark its directory with a format version: u16, little-endian.
 pub(crate) const UPGRADE_TO: u8 = 13;
-/// A chunk of the primary's `Engine::access_state`. Releases up to preview 3 refuse it.
+/// A chunk of the primary's `Engine::access_state`.
 pub(crate) const ACCESS_STATE: u8 = 14;
 /// As [`WAIT`], and then syncs the log. Only members of a zone without votes get it.
 pub(crate) const SYNC: u8 = 15;

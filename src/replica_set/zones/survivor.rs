@@ -27,7 +27,7 @@ use crate::{
         replication::show_id,
         role::origin::{Origin, SUPERSEDED},
         run_blocking,
-        zone_state::{ZonedSet, check_format},
+        zone_state::ZonedSet,
     },
     replica_set::{
         handlers::{PeerHandlers, unable},
@@ -113,13 +113,12 @@ impl PeerHandlers {
             members.clone_from(&plan.set.members);
             zones = members.keys().filter_map(|id| Some((*id, plan.policy.primary.clone()?))).collect();
         }
-        let defect = match (engine.count(0), check_format(node.config().format_version())) {
+        let defect = match engine.count(0) {
             _ if node.storage().is_memory_only() => {
                 Some("it has no disk: export its data instead".to_owned())
             }
-            (Err(error), _) => Some(error.to_string()),
-            (_, Err(error)) => Some(error.detail().to_owned()),
-            _ => node.stats().halted,
+            Err(error) => Some(error.to_string()),
+            Ok(_) => node.stats().halted,
         };
         let groups = self.consensus.groups_after(node.stats().appended);
         // The log of a primary may wait for a quorum.

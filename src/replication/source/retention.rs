@@ -18,9 +18,6 @@ use crate::{
 };
 
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
-/// Release 0.2.0 has no lease, and is silent while it loads a snapshot. Such a reader gets this long to ask for the log.
-const LOAD_MAX: Duration = Duration::from_secs(15 * 60);
-const LOAD_MAX_IN_MEMORY: Duration = Duration::from_secs(60);
 /// A backup without progress for this long names the remedy, before the verdict calls it stalled.
 const BACKUP_IDLE_MAX: Duration = Duration::from_secs(8);
 /// The lease of a killed reader may overlap with that of its next run.
@@ -42,8 +39,6 @@ struct Kept {
     /// The readers that got the snapshot's description, and have not released it.
     readers: usize,
     used_at: Instant,
-    /// How long the snapshot is kept after its last use.
-    patience: Duration,
 }
 
 #[derive(Debug)]
@@ -70,9 +65,9 @@ impl Retained {
     /// Returns whether anything has expired, and whether anything is left.
     fn expire(&mut self) -> (bool, bool) {
         let before = self.count();
-        let outlives_next_check = |since: Instant, limit| since.elapsed() + EXPIRE_EVERY < limit;
-        self.snapshots.retain(|_, kept| outlives_next_check(kept.used_at, kept.patience));
-        self.leases.retain(|_, lease| outlives_next_check(lease.renewed_at, UNDO_AFTER));
+        let outlives_next_check = |since: Instant| since.elapsed() + EXPIRE_EVERY < UNDO_AFTER;
+        self.snapshots.retain(|_, kept| outlives_next_check(kept.used_at));
+        self.leases.retain(|_, lease| outlives_next_check(lease.renewed_at));
         let silent = self.leases.values().filter(|lease| lease.renewed_at.elapsed() > BACKUP_IDLE_MAX);
         for backup in silent.filter_map(|lease| lease.backup.as_ref()) {
             backup.block("the tool was killed or cut off, so the operation ends within seconds", None);
@@ -90,7 +85,7 @@ impl Source {
         // A repair on a replica may have replaced the files.
         let kept = match snapshots.remove(&begin).filter(|kept| kept.snapshot.description() == description) {
             Some(kept) => Kept { readers: kept.readers + 1, used_at, ..kept },
-            None => Kept { snapshot: Arc::new(snapshot), readers: 1, used_at, patience: UNDO_AFTER },
+            None => Kept { snapshot: Arc::new(snapshot), readers: 1, used_at },
         };
         if snapshots.len() == REPLICAS_MAX
             && let Some((&oldest, _)) = snapshots.iter().min_by_key(|(_, kept)| kept.used_at)
@@ -111,17 +106,6 @@ impl Source {
         let kept = retained.snapshots.get_mut(&begin).ok_or_else(gone)?;
         kept.used_at = Instant::now();
         Ok(kept.snapshot.clone())
-    }
-
-    /// Keeps a snapshot for a reader without a lease, until it asks for the log.
-    pub(crate) fn await_log_request(&self, begin: Lsn) {
-        let patience = if self.node.storage().is_memory_only() { LOAD_MAX_IN_MEMORY } else { LOAD_MAX };
-        self.retained.lock().snapshots.entry(begin).and_modify(|kept| kept.patience = patience);
-    }
-
-    /// Notes that a reader without a lease has opened the log after this frame, which its connection now keeps.
-    pub(crate) fn note_log_request(&self, after: Lsn) {
-        self.retained.lock().snapshots.entry(after).and_modify(|kept| kept.patience = UNDO_AFTER);
     }
 
     /// Releases a snapshot that cannot be read. Its readers ask for a description again, which verifies and replaces it.

@@ -234,7 +234,7 @@ impl Connection {
             }
             let pause = self.batch();
             let needs_loaded = match pause {
-                Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_) | Fail::NeedsUpgrade) => true,
+                Pause::Again(Fail::Cold(_) | Fail::NoRoom(_) | Fail::Behind(_)) => true,
                 Pause::Compress(_) | Pause::LongReply(_) => !self.pending.is_empty(),
                 _ => false,
             };

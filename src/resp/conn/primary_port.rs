@@ -42,8 +42,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 // The client has not logged in, so these errors name no address. Clients retry after `LOADING`.
 const NO_PRIMARY: &str = "LOADING this node reaches no primary at the moment, try again";
-const UNSUPPORTED: &str =
-    "ERR the release of the primary is too old for --primary-port: upgrade all nodes first";
 const UNENCRYPTED: &str = "ERR this node reaches its primary without TLS, so it relays no encrypted client";
 const NO_MEMBER: &str = "ERR this node only follows a replica set: connect to the --primary-port of a member";
 const CUT_OFF: &str =
@@ -169,7 +167,6 @@ impl PrimaryPort {
         match opened {
             Ok(tunnel) => Ok(Route::Through(tunnel, primary)),
             Err(NotOpened::Unavailable(why)) => Err(failed(NO_PRIMARY, &why)),
-            Err(NotOpened::Unsupported) => Err(failed(UNSUPPORTED, "its release is too old, upgrade it")),
             Err(NotOpened::Refused(why)) => Err(failed(REFUSED, &why)),
         }
     }

@@ -50,7 +50,6 @@ fn kind(fail: &Fail) -> Option<&'static str> {
             CODES.into_iter().find(|known| *known == code)
         }
         Fail::UnknownScript
-        | Fail::NeedsUpgrade
         | Fail::Blocked(_)
         | Fail::Behind(_)
         | Fail::Cold(_)

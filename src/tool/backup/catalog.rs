@@ -11,7 +11,6 @@ use crate::{
         clock_lag::ClockLag,
         date::time,
         error::{Code, Error, Result},
-        upgrade::FORMAT_COLLECTIONS,
     },
     placement::Map,
 };
@@ -43,7 +42,7 @@ pub(super) struct Catalog {
     /// The clock lag of each set whose system clock was changed. Spans and generations use log time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     clock_lags: BTreeMap<u16, ClockLag>,
-    /// For each set with format version 2 or later: each version, and the first frame at which it was seen.
+    /// For each set: each format version, and the first frame at which it was seen.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     formats: BTreeMap<u16, BTreeMap<u16, u64>>,
 }
@@ -218,9 +217,7 @@ impl Catalog {
     }
 
     pub fn note_format(&mut self, set: u16, version: u16, at: Lsn) {
-        if version >= FORMAT_COLLECTIONS {
-            self.formats.entry(set).or_default().entry(version).or_insert(at.0);
-        }
+        self.formats.entry(set).or_default().entry(version).or_insert(at.0);
     }
 
     /// The format version that a set had at this frame, if one was recorded.

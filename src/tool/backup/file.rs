@@ -42,7 +42,6 @@ use crate::{
     node::{
         error::{Code, Error, Result},
         export::NewFile,
-        upgrade::FORMAT_COLLECTIONS,
     },
     placement::{FIRST, Map},
     tool::new_file,
@@ -51,7 +50,7 @@ use crate::{
 const MAGIC: &[u8; 8] = b"EMBRKBAK";
 const VERSION: u16 = 1;
 const VERSION_OF_CLUSTER: u16 = 2;
-/// Added to either for data of format version 3 or later. Release 23ada547 restores all other files.
+/// Added to either if the file has the format versions. Only those of older releases lack them.
 const WITH_FORMATS: u16 = 2;
 /// The longest value, and the frames that were gathered with it.
 const PART_LEN_MAX: usize = VALUE_LEN_MAX + (16 << 20);
@@ -84,14 +83,12 @@ impl Job {
         let source = self.find_current().await?;
         let is_cluster = self.cluster_of(&source).is_some();
         let mut file = new_file(path)?;
-        let version = if is_cluster { VERSION_OF_CLUSTER } else { VERSION };
-        let has_formats = source.more.format_version > FORMAT_COLLECTIONS;
-        let version = if has_formats { version + WITH_FORMATS } else { version };
+        let version = WITH_FORMATS + if is_cluster { VERSION_OF_CLUSTER } else { VERSION };
         file.write_all(MAGIC).and_then(|()| file.write_all(&version.to_le_bytes())).map_err(unwritten)?;
         let mut zstd = zstd::Encoder::new(file, 3).map_err(unwritten)?;
         // For the parts that have no checksum of their own.
         zstd.include_checksum(true).map_err(unwritten)?;
-        let mut packer = Packer { zstd: Some(zstd), is_cluster, has_formats, ends: BTreeMap::new(), len: 0 };
+        let mut packer = Packer { zstd: Some(zstd), is_cluster, ends: BTreeMap::new(), len: 0 };
         let outcome = self.run(&mut packer, source, None, progress).await?;
         Ok((outcome, packer.len))
     }
@@ -101,7 +98,6 @@ struct Packer<'a> {
     /// `None` when the file is complete.
     zstd: Option<zstd::Encoder<'static, NewFile<'a>>>,
     is_cluster: bool,
-    has_formats: bool,
     /// Where the log of each set ends.
     ends: BTreeMap<u16, Position>,
     /// The length of the complete file.
@@ -145,9 +141,7 @@ impl Destination for Packer<'_> {
         let data_set = source.data_set()?;
         self.select(set)?;
         self.part(DATA_SET, &[&data_set.id[..], &data_set.salt.to_le_bytes()].concat())?;
-        if self.has_formats {
-            self.part(FORMAT, &source.more.format_version.to_le_bytes())?;
-        }
+        self.part(FORMAT, &source.more.format_version.to_le_bytes())?;
         let snapshot = source.snapshot(Lsn::ZERO, progress).await?;
         let (description, until) =
             snapshot.ok_or_else(|| Error::new(Code::Io, "the node has no snapshot"))?;

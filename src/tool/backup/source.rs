@@ -99,7 +99,6 @@ impl Source {
         progress.stage(&format!("waiting for a snapshot of {}", self.address()), None);
         let mut steps = self.more.snapshot_steps;
         loop {
-            let begun = Instant::now();
             let described = self.peer.verified_snapshot(after).await;
             let (status, more) =
                 self.peer.status_for_backup::<ForBackup>().await.map_err(|e| self.failed(e))?;
@@ -121,14 +120,7 @@ impl Source {
                     format!("{} cannot take a snapshot: {why}", self.address()),
                 ));
             }
-            // Preview 2 answers only when its snapshot is complete, and refuses while it takes another one. Only the wording
-            // shows that refusal.
-            let is_busy = |no_reply: &NoReply| {
-                !more.is_reported
-                    && (begun.elapsed() >= SILENCE_MAX
-                        || no_reply.to_string().contains("snapshot is being taken"))
-            };
-            if let Some(no_reply) = no_reply.filter(|no_reply| !is_busy(no_reply)) {
+            if let Some(no_reply) = no_reply {
                 return Err(self.failed(no_reply));
             }
             if std::mem::replace(&mut steps, more.snapshot_steps) != steps {

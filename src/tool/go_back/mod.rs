@@ -44,14 +44,11 @@ pub(crate) fn run(
             "{why}\nnothing has changed: each set of {PRODUCT} needs a primary for this step"
         ))
     };
-    let done = Sets::open("Emberkeep", from).map_err(unchanged).and_then(|mut sets| {
-        sets.require_attempts()?;
-        match (step, redis) {
-            (Step::StopWrites, _) => stop_writes(&mut sets, redis, is_forced),
-            (Step::Copy, Some(redis)) => copy::copy(&mut sets, redis, is_forced),
-            (Step::Copy, None) => Err(Trouble::fatal("--copy needs the address of Redis in --to")),
-            (Step::Abort, _) => abort(&mut sets, redis, is_forced),
-        }
+    let done = Sets::open("Emberkeep", from).map_err(unchanged).and_then(|mut sets| match (step, redis) {
+        (Step::StopWrites, _) => stop_writes(&mut sets, redis, is_forced),
+        (Step::Copy, Some(redis)) => copy::copy(&mut sets, redis, is_forced),
+        (Step::Copy, None) => Err(Trouble::fatal("--copy needs the address of Redis in --to")),
+        (Step::Abort, _) => abort(&mut sets, redis, is_forced),
     });
     done.map_err(Trouble::into_error)
 }

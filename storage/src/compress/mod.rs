@@ -28,8 +28,6 @@ use crate::{
 
 /// The percentage by which a value must shrink, unless an operator chooses another. A smaller gain is not worth inflating at each read.
 pub const MIN_GAIN_DEFAULT: u8 = 30;
-/// The default for data before format version 4. A higher one could fill a store that an earlier release has sized.
-pub const MIN_GAIN_BEFORE_VERSION_4: u8 = 8;
 /// Base64 of noise shrinks by at most this percentage.
 const BASE64_GAIN: u8 = 25;
 /// From this length on, pieces of the value are tried first.
@@ -50,15 +48,15 @@ pub struct Packed<'a> {
     pub encoding: Option<Encoding>,
 }
 
-/// Compresses a value as the settings say, if that makes it smaller by 8 % at least.
+/// Compresses a value as the settings say, if that makes it smaller by [`MIN_GAIN_DEFAULT`] at least.
 pub fn pack<'a>(settings: &Settings, value: &'a [u8]) -> Packed<'a> {
-    pack_counted(settings, || MIN_GAIN_BEFORE_VERSION_4, &Tally::default(), value)
+    pack_counted(settings, MIN_GAIN_DEFAULT, &Tally::default(), value)
 }
 
 /// As [`pack`] with any minimum gain in percent, and counts the result.
 pub(crate) fn pack_counted<'a>(
     settings: &Settings,
-    min_gain: impl FnOnce() -> u8,
+    min_gain: u8,
     tally: &Tally,
     value: &'a [u8],
 ) -> Packed<'a> {
@@ -67,7 +65,7 @@ pub(crate) fn pack_counted<'a>(
         return as_it_is;
     };
     let level = settings.compress_level.unwrap_or(codec.level_default());
-    match smaller(codec, level, min_gain(), value) {
+    match smaller(codec, level, min_gain, value) {
         Some(stored) => {
             tally.compressed(codec, value.len(), stored.len());
             let raw_len = u32::try_from(value.len()).expect("checked before: at most 512 MiB");

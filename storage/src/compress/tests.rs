@@ -8,6 +8,11 @@ fn settings(codec: Option<Codec>, level: Option<u32>) -> Settings {
     Settings { compress: codec, compress_level: level, compress_threshold: 64, ..Settings::new("unused") }
 }
 
+/// Asks for a low gain, at which the probes of long values matter most.
+fn pack<'a>(settings: &Settings, value: &'a [u8]) -> Packed<'a> {
+    pack_counted(settings, 8, &Tally::default(), value)
+}
+
 fn text(len: usize) -> Vec<u8> {
     let lines =
         (0..).flat_map(|n| format!("{{\"id\":{n},\"name\":\"user {}\"}}\n", n * 7919 % 1000).into_bytes());
@@ -184,7 +189,7 @@ fn what_was_done_is_counted() {
         (Codec::Gzip, noise(500)),
         (Codec::Zstd, text(9)),
     ] {
-        pack_counted(&settings(Some(codec), None), || MIN_GAIN_DEFAULT, &tally, &value);
+        pack_counted(&settings(Some(codec), None), MIN_GAIN_DEFAULT, &tally, &value);
     }
     let stats = tally.stats();
     assert_eq!((stats.zstd.values, stats.zstd.raw_bytes), (1, 5000));
@@ -199,7 +204,7 @@ fn a_value_is_compressed_only_if_it_gains_the_minimum() {
     let base64 = |len| Vec::from_iter(noise(len).iter().map(|byte| b'0' + byte % 64));
     for (codec, len) in CODECS.into_iter().flat_map(|codec| [(codec, 4096), (codec, 100_000)]) {
         let is_compressed = |gain, value: &[u8]| {
-            pack_counted(&settings(Some(codec), None), || gain, &Tally::default(), value).encoding.is_some()
+            pack_counted(&settings(Some(codec), None), gain, &Tally::default(), value).encoding.is_some()
         };
         assert!(is_compressed(8, &base64(len)) && !is_compressed(30, &base64(len)));
         assert!(is_compressed(95, &text(8000).repeat(30)), "the whole shrinks more than a piece");

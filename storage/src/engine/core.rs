@@ -144,8 +144,8 @@ pub(crate) struct Core {
     pub(super) hits: Hits,
     pub(super) predictor: Predictor,
     pub(super) inflated: InflatedCache,
-    /// The minimum gain of compression in percent; `None`: that of the format version.
-    pub(super) min_gain: Option<u8>,
+    /// The minimum gain of compression in percent.
+    pub(super) min_gain: u8,
     pub(super) consumer_keys: OnceLock<Chosen>,
     pub(super) removals: Removals,
     /// Only the files matter: the index stays empty and is never read.

@@ -16,6 +16,7 @@ use crate::{
         size_limits::{SizeLimits, SizesOf},
     },
     error::{Error, ErrorKind, Result},
+    format::{FORMAT_VERSION_LATEST, FORMAT_VERSION_WRITTEN_MIN},
     index::{prefixes::Prefixes, share::ShareOf},
     lsn::Lsn,
     settings::{Eviction, Fsync, Scope, Settings},
@@ -82,23 +83,30 @@ impl OpenOptions {
         OpenOptions { must_fit, ..self }
     }
 
-    /// A new value is stored compressed only if it shrinks by this percentage, which is clamped to 1 to 100. `None` means 30 for data of
-    /// format version 4, and 8 for older data.
+    /// A new value is stored compressed only if it shrinks by this percentage, which is clamped to 1 to 100. `None` means 30.
     #[must_use]
     pub fn compress_min_gain(self, percent: Option<u8>) -> OpenOptions {
         OpenOptions { min_gain: percent.map(|percent| percent.clamp(1, 100)), ..self }
     }
 
-    /// A primary raises a data set without frames to this [format version](Engine::upgrade_format_to) before it writes the first
-    /// one, so no crash leaves new data at version 1. Existing data keeps its version.
+    /// The [format version](Engine::upgrade_format_to) that a primary gives a data set without frames, instead of the newest. It is
+    /// clamped to the versions that this release writes.
     #[must_use]
-    pub fn new_format(self, version: Option<u16>) -> OpenOptions {
-        OpenOptions { new_format: version, ..self }
+    pub fn new_format(self, version: u16) -> OpenOptions {
+        OpenOptions {
+            new_format: Some(version.clamp(FORMAT_VERSION_WRITTEN_MIN, FORMAT_VERSION_LATEST)),
+            ..self
+        }
     }
 
-    fn mark_if_new(&self, core: &Core) -> Result<()> {
+    fn format_of_new_data(&self) -> u16 {
+        self.new_format.unwrap_or(FORMAT_VERSION_LATEST)
+    }
+
+    /// Precedes the first frame of a primary.
+    fn mark_format(&self, core: &Core) -> Result<()> {
         let is_new = core.report.last_lsn == Lsn::ZERO && core.report.snapshot.is_none();
-        self.new_format.filter(|_| is_new).map_or(Ok(()), |version| core.upgrade_format_to(version))
+        core.raise_format_at_open(if is_new { self.format_of_new_data() } else { FORMAT_VERSION_WRITTEN_MIN })
     }
 
     fn check_fit(&self, core: &Core) -> Result<()> {
@@ -135,11 +143,17 @@ impl OpenOptions {
             Fsync::Off => {
                 let core = memory_only::open(settings, components)?;
                 core.set_scope(scope);
-                self.mark_if_new(&core)?;
+                self.mark_format(&core)?;
                 core
             }
             _ => {
-                let purpose = Purpose { role: Role::Primary, of: None, is_archive: false, is_member: false };
+                let purpose = Purpose {
+                    role: Role::Primary,
+                    of: None,
+                    is_archive: false,
+                    is_member: false,
+                    new_format: self.format_of_new_data(),
+                };
                 let revised = |config: &[u8]| {
                     let (mut settings, mut scope) = (settings.clone(), scope);
                     let lag = revise(config, &mut settings, &mut scope);
@@ -171,7 +185,7 @@ impl OpenOptions {
                     (core, first) = load(&|_| prefixes.clone(), &|_| limits.clone())?;
                 }
                 self.check_fit(&core)?;
-                self.mark_if_new(&core)?;
+                self.mark_format(&core)?;
                 core.rewind_time(lag);
                 let begun = core.begin_run(first);
                 begun.map_err(|e| core.wal.halt().cause().cloned().unwrap_or(e))?;
@@ -224,7 +238,9 @@ impl OpenOptions {
         if settings.fsync == Fsync::Off {
             return Err(Error::invalid("a replica needs a log, and this engine keeps nothing on a disk"));
         }
-        let purpose = Purpose { role: Role::Replica, of, is_archive: false, is_member };
+        // A copy takes a later version from its source.
+        let new_format = FORMAT_VERSION_WRITTEN_MIN;
+        let purpose = Purpose { role: Role::Replica, of, is_archive: false, is_member, new_format };
         self.copy(settings, components, purpose, progress)
     }
 
@@ -248,6 +264,10 @@ impl OpenOptions {
             progress,
         )?;
         self.check_fit(&core)?;
+        // An archive only holds the frames of others, and may be opened just to read it.
+        if !purpose.is_archive {
+            core.raise_format_at_open(FORMAT_VERSION_WRITTEN_MIN)?;
+        }
         let store = core.lock_manifest()?;
         core.note_complete(&mut core.lock_following(), &store);
         drop(store);
@@ -257,7 +277,7 @@ impl OpenOptions {
 
 impl Engine {
     fn new(mut core: Core, options: &OpenOptions) -> Result<Engine> {
-        core.min_gain = options.min_gain;
+        core.min_gain = options.min_gain.unwrap_or(core.min_gain);
         core.config.sizes = SizeLimits::new(options.sizes_of, &core.config.get().bytes);
         core.config.never_evict = Mutex::new(options.never_evict.clone());
         core.apply_never_evict();

@@ -23,10 +23,9 @@ pub(crate) mod template;
 
 use std::fmt;
 
-/// The version of a new data set, and of the headers of all segments and snapshots.
+/// The first version, which the headers of all segments and snapshots keep. Only the MANIFEST has the version of the data set.
 pub const FORMAT_VERSION: u16 = 1;
-/// The version of a data set after [`Engine::upgrade_format`](crate::Engine::upgrade_format): it may hold what [`collection`]
-/// describes. Its MANIFEST has this number.
+/// The version that may hold what [`collection`] describes.
 pub(crate) const FORMAT_VERSION_COLLECTIONS: u16 = 2;
 /// The version whose log may hold renames.
 pub(crate) const FORMAT_VERSION_RENAMES: u16 = 3;
@@ -34,11 +33,9 @@ pub(crate) const FORMAT_VERSION_RENAMES: u16 = 3;
 pub(crate) const FORMAT_VERSION_MOVES: u16 = 4;
 /// The version whose log may hold flushes and ops in one frame.
 pub(crate) const FORMAT_VERSION_FLUSHES: u16 = 5;
-/// The version from which a value must shrink more by default to be compressed.
-pub const FORMAT_VERSION_GAIN: u16 = 4;
-/// The version after [`Engine::upgrade_format`](crate::Engine::upgrade_format). [`FORMAT_VERSION_LATEST`] is newer.
-pub const FORMAT_VERSION_MAX: u16 = FORMAT_VERSION_COLLECTIONS;
-/// The newest version that this release reads: see [`Engine::upgrade_format_to`](crate::Engine::upgrade_format_to).
+/// The oldest version that an engine writes. It raises older data to this version when it opens it.
+pub const FORMAT_VERSION_WRITTEN_MIN: u16 = 4;
+/// The newest version that this release reads, and that of new data.
 pub const FORMAT_VERSION_LATEST: u16 = 5;
 
 /// Why bytes do not decode. The caller decides what that means: a torn tail and a damaged sector look the same here.

@@ -10,7 +10,7 @@
 
 use crate::{
     engine::{Engine, Write},
-    format::{FORMAT_VERSION, file_name::MANIFESTS, manifest::Manifest},
+    format::{file_name::MANIFESTS, manifest::Manifest},
     lsn::Lsn,
     settings::{Codec, Eviction, Fsync, Level, Settings},
     sim::{
@@ -162,13 +162,6 @@ impl<'a> Checker<'a> {
             .history
             .alive_at(last, engine.now())
             .ok_or_else(|| format!("lsn={last} was recovered and never written (I8)"))?;
-        if engine.format_version() == FORMAT_VERSION
-            && wanted.values().any(|known| known.data_type().is_some())
-        {
-            return Err(format!(
-                "lsn={last} has a collection, and the MANIFEST lets an older release open it"
-            ));
-        }
         same(&served(engine)?, &wanted, last)
     }
 

@@ -5,7 +5,6 @@ use crate::{
     engine::{Aborted, AckBarrier, Engine, Entry, PATCHED_LEN_MIN, Transaction},
     error::{Error, ErrorKind, Result},
     format::{
-        FORMAT_VERSION_LATEST,
         collection::{DataType, Element},
         op::Key,
     },
@@ -18,10 +17,10 @@ use super::plain::{Plain, patch, record};
 pub const CHOICES_LEN: usize = 64;
 /// Different names of elements: more than a small collection holds, and few enough to repeat.
 const NAMES: usize = 400;
-/// How often a transaction is repeated after an upgrade or a sync.
+/// How often a transaction is repeated after a sync.
 const ATTEMPTS: usize = 4;
 
-/// Runs the transaction that `choices` select on some of these keys, and waits for it. Upgrades the format if it must.
+/// Runs the transaction that `choices` select on some of these keys, and waits for it.
 ///
 /// # Errors
 /// As [`Engine::put`].
@@ -52,9 +51,6 @@ pub(super) fn begin(engine: &Engine, keys: &[Key<'_>], choices: &[u8]) -> Result
                 return Ok(barrier);
             }
             Err(Aborted::NoRoom(_)) => engine.sync().wait()?,
-            Err(Aborted::Refused(error)) if error.kind() == ErrorKind::NeedsUpgrade => {
-                engine.upgrade_format_to(FORMAT_VERSION_LATEST)?
-            }
             Err(Aborted::Refused(error) | Aborted::Work(error)) => return Err(error),
         }
     }

@@ -10,12 +10,6 @@ use emberkeep_storage::{
 use super::*;
 use crate::golden::pinned_in;
 
-fn at_version(lab: &Lab, version: u16) -> Engine {
-    let engine = upgraded(lab);
-    engine.upgrade_format_to(version).unwrap();
-    engine
-}
-
 /// Moves the first element of a list to the end of another one, or into a hash if the name begins with `h`.
 fn move_in(tx: &mut Transaction<'_>, from: &str, to: &str) -> Result<(), Error> {
     tx.consumes();
@@ -51,31 +45,29 @@ pub(super) fn shuffle(engine: &Engine, random: &mut Random) {
 }
 
 #[test]
-fn a_queue_drains_after_other_files_have_filled_the_disk_but_format_3_gets_no_new_record() {
-    for version in [3, 4] {
-        let lab = Lab::new(Settings { max_bytes: None, ..settings() });
-        let engine = at_version(&lab, version);
-        (0..200).for_each(|number| push(&engine, "jobs", &[number; 30_000], 1));
-        (0..4).for_each(|_| engine.step().unwrap());
-        lab.disk.set_capacity(Some(0));
-        engine.step().unwrap();
-        for to in ["active", "held"].repeat(100) {
-            try_run(&engine, |tx| move_in(tx, "jobs", to)).ok();
-        }
-        assert_eq!(len(&engine, "jobs") == 0, version == 4);
-        lab.disk.set_capacity(None);
-        assert_holds(&killed(&lab).open().unwrap(), &state(&engine));
+fn a_queue_drains_after_other_files_have_filled_the_disk() {
+    let lab = Lab::new(Settings { max_bytes: None, ..settings() });
+    let engine = unrecorded(&lab);
+    (0..200).for_each(|number| push(&engine, "jobs", &[number; 30_000], 1));
+    (0..4).for_each(|_| engine.step().unwrap());
+    lab.disk.set_capacity(Some(0));
+    engine.step().unwrap();
+    for to in ["active", "held"].repeat(100) {
+        try_run(&engine, |tx| move_in(tx, "jobs", to)).ok();
     }
+    assert_eq!(len(&engine, "jobs"), 0);
+    lab.disk.set_capacity(None);
+    assert_holds(&killed(&lab).open().unwrap(), &state(&engine));
 }
 
 #[test]
 fn moves_during_a_snapshot_of_a_primary_or_a_replica_lose_no_element() {
-    renames::snapshots_lose_nothing_during(shuffle, 4);
+    renames::snapshots_lose_nothing_during(shuffle);
 }
 
 #[test]
 fn full_followers_stop_producers_until_enough_is_deleted() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     push(&engine, "jobs", &[7; 1000], 20);
     put(&engine, "other", b"");
     engine.set_peers_capacity(Some(10_000));
@@ -89,7 +81,7 @@ fn full_followers_stop_producers_until_enough_is_deleted() {
 
 #[test]
 fn a_feed_names_the_destination_of_a_move_and_a_slot_migration_sends_its_element() {
-    let engine = at_version(&Lab::new(settings()), 4);
+    let engine = unrecorded(&Lab::new(settings()));
     push(&engine, "jobs", &[7; 5000], 2);
     push(&engine, "active", &[8; 5000], 1);
     let mut feed = engine.read_changes(0, None).unwrap();
@@ -107,7 +99,7 @@ fn a_feed_names_the_destination_of_a_move_and_a_slot_migration_sends_its_element
 #[test]
 fn the_golden_ops_of_a_move_have_these_bytes_and_replay_to_the_same_state() {
     let lab = Lab::new(settings());
-    let engine = at_version(&lab, 4);
+    let engine = unrecorded(&lab);
     (0..5).for_each(|number| push(&engine, "jobs", &[number; 1000], 1));
     push(&engine, "more", &[9; 1000], 1);
     push(&engine, "active", b"first", 1);

@@ -22,7 +22,7 @@ fn earliest_deadline(engine: &Engine, key: &str) -> Option<UnixMillis> {
 fn expired_fields_are_freed_in_the_background_and_the_key_goes_with_its_last_field() {
     for count in [5, 2000] {
         let lab = Lab::new(settings());
-        let engine = upgraded(&lab);
+        let engine = unrecorded(&lab);
         let (soon, later) = (after(&engine, MINUTE), after(&engine, 3 * MINUTE));
         set_fields(&engine, "hash", 0..count, &[7; 100], soon);
         set_fields(&engine, "hash", 0..2, b"renewed", later);
@@ -46,7 +46,7 @@ fn expired_fields_are_freed_in_the_background_and_the_key_goes_with_its_last_fie
 #[test]
 fn a_hash_whose_fields_have_all_expired_is_absent_for_a_write() {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     set_fields(&engine, "key", 0..200, b"1", after(&engine, MINUTE));
     expire_in(&engine, "key", 10 * MINUTE);
     lab.pass(2 * MINUTE);
@@ -59,7 +59,7 @@ fn a_hash_whose_fields_have_all_expired_is_absent_for_a_write() {
 #[test]
 fn fields_expire_under_a_key_that_is_longer_than_the_limit_of_this_run() {
     let lab = Lab::new(settings());
-    let (engine, key) = (upgraded(&lab), "k".repeat(60));
+    let (engine, key) = (unrecorded(&lab), "k".repeat(60));
     set_fields(&engine, &key, 0..50, &[7; 50], after(&engine, MINUTE));
     set_fields(&engine, &key, 0..1, b"stays", None);
     let engine =

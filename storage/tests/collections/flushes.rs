@@ -1,4 +1,4 @@
-//! A transaction that flushes is one frame, in every format version.
+//! A transaction that flushes is one frame, in both format versions.
 
 use emberkeep_storage::{What, inner::format::payload::Payload};
 
@@ -12,8 +12,7 @@ const OTHER: Key<'static> = Key { namespace: 1, bytes: b"other" };
 
 /// Opens an engine of this format version, with keys in two namespaces.
 fn filled(lab: &Lab, version: u16) -> Engine {
-    let engine = lab.open().unwrap();
-    engine.upgrade_format_to(version).unwrap();
+    let engine = open_at(lab, version);
     ["replaced", "flushed"].iter().for_each(|key| push(&engine, key, b"old", 3));
     engine.put(OTHER, Write::new(b"old")).unwrap().wait().unwrap();
     engine
@@ -63,7 +62,7 @@ fn a_replica_follows_the_frame_and_takes_only_the_version_that_it_needs() {
         let replica = Lab::new(settings()).open_copy(primary.data_set().unwrap(), 100).unwrap();
         replica.follow(&log(&primary, Default::default())).unwrap();
         assert_holds(&replica, &state(&primary));
-        assert_eq!(replica.format_version(), if version == 5 { 5 } else { 2 });
+        assert_eq!(replica.format_version(), version);
     });
 }
 
@@ -81,7 +80,9 @@ fn a_feed_has_the_flush_before_the_writes() {
 
 #[test]
 fn before_version_5_a_flush_of_too_many_keys_with_a_write_is_refused() {
-    let engine = upgraded(&Lab::new(settings()));
+    let lab = Lab::new(settings());
+    lab.disk.stop_recording();
+    let engine = open_at(&lab, 4);
     let fill = || {
         for first in (0..engine.max_transaction_bytes() / 50).step_by(500) {
             let keys = Vec::from_iter((first..first + 500).map(|number| format!("{number:060}")));
@@ -95,7 +96,7 @@ fn before_version_5_a_flush_of_too_many_keys_with_a_write_is_refused() {
     run(&engine, |tx| replace(tx).map(|()| tx.allow_split()));
     assert_eq!(engine.stats().items, 1);
     fill();
-    engine.upgrade_format_to(5).unwrap();
+    engine.upgrade_format().unwrap();
     run(&engine, replace);
     assert_eq!(engine.stats().items, 1);
 }

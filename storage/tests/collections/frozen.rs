@@ -31,7 +31,7 @@ fn read(mut view: FrozenView, mut meanwhile: impl FnMut()) -> Result<BTreeMap<Ve
 
 #[test]
 fn two_views_keep_their_moments_during_transactions_evictions_and_a_flush_of_the_namespace() {
-    let engine = upgraded(&Lab::new(Settings { max_items: Some(200), max_bytes: None, ..settings() }));
+    let engine = unrecorded(&Lab::new(Settings { max_items: Some(200), max_bytes: None, ..settings() }));
     let keys = Vec::from_iter((0..400).map(|number| number.to_string()));
     let (mut random, mut turn) = (Random::from_seed([7; 32]), 0);
     let mut write = |count| {
@@ -59,7 +59,7 @@ fn two_views_keep_their_moments_during_transactions_evictions_and_a_flush_of_the
 
 #[test]
 fn a_view_fails_after_a_flush_of_all_keys() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     put(&engine, "key", b"value");
     let view = engine.freeze().unwrap();
     engine.flush(None, None).unwrap().wait().unwrap();

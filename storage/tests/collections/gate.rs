@@ -1,19 +1,18 @@
-//! A data directory has format version 1 until it is upgraded, and version 2 before it holds anything that needs it.
+//! Older data gets format version 4 when it is opened, and version 5 before it holds anything that needs that.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use emberkeep_storage::{
-    Archive, OpenOptions, PATCHED_LEN_MIN, PointInTime, Scope,
-    inner::format::manifest::Manifest,
-    offline::inspect::{Fact, inspect},
+    Archive, PointInTime,
+    format::manifest::Manifest,
     sim::{choice::Choice, disk::SimDisk},
-    vfs::Vfs,
 };
 
 use super::*;
 use crate::{
     copy::copy_whole,
     follow::{log, ship},
+    golden::load_dir,
     lab::DIR,
 };
 
@@ -26,85 +25,112 @@ fn versions(disk: &SimDisk) -> [Option<u8>; 2] {
     })
 }
 
-/// Asserts that no power cut from operation `begun` on leaves a collection where an older release would start. Returns the
-/// number of images that have one.
-fn check_power_cuts(lab: &Lab, begun: u64, open: fn(&Lab) -> Engine) -> usize {
-    let mut with_collection = 0;
+/// The disks that a power cut may leave from operation `begun` on, each with a label.
+fn power_cuts(lab: &Lab, begun: u64) -> Vec<(Lab, String)> {
+    let mut images = Vec::new();
     for point in lab.disk.crash_points().filter(|point| point.k() >= begun) {
         for choice in [Choice::None, Choice::All, Choice::Seeded(point.k())] {
             let image =
                 Lab { disk: point.image(&choice), clock: lab.clock.clone(), settings: lab.settings.clone() };
-            let opens_in_version_1 = versions(&image.disk).contains(&Some(1));
-            let engine = open(&image);
-            let is_there = engine.stats().items > 0;
-            assert!(
-                !is_there || !opens_in_version_1 && engine.format_version() == 2,
-                "cut at {} {choice}",
-                point.k()
-            );
-            // Otherwise the next collection would be written without another upgrade.
-            assert!(
-                engine.format_version() == 1 || versions(&image.disk) == [Some(2); 2],
-                "cut at {} {choice}",
-                point.k()
-            );
-            with_collection += usize::from(is_there);
+            images.push((image, format!("cut at {} {choice}", point.k())));
         }
     }
-    with_collection
+    images
+}
+
+/// Asserts that no power cut from operation `begun` on leaves an entry where an older release would start. Returns the number of
+/// images that have one.
+fn check_power_cuts(lab: &Lab, begun: u64, open: fn(&Lab) -> Engine) -> usize {
+    let mut with_entry = 0;
+    for (image, label) in power_cuts(lab, begun) {
+        let opens_in_version_4 = versions(&image.disk).contains(&Some(4));
+        let engine = open(&image);
+        let is_there = engine.stats().items > 0;
+        assert!(!is_there || !opens_in_version_4 && engine.format_version() == 5, "{label}");
+        // Otherwise the next frame would be written without another upgrade.
+        assert!(engine.format_version() == 4 || versions(&image.disk) == [Some(5); 2], "{label}");
+        with_entry += usize::from(is_there);
+    }
+    with_entry
 }
 
 fn short_segments() -> Settings {
     small(Fsync::Always)
 }
 
-#[test]
-fn the_version_stays_1_through_transactions_on_strings_and_a_collection_is_refused() {
-    let lab = Lab::new(settings());
-    let engine = lab.open().unwrap();
-    for offset in [2 * PATCHED_LEN_MIN, 5] {
-        run(&engine, |tx| {
-            tx.put("string".into(), &Write::new(b"1"));
-            tx.patch("bits".into(), &[(offset, b"1")])
-        });
-    }
-    let wanted = state(&engine);
-    let write = |tx: &mut Transaction<'_>| {
-        tx.delete("string".into());
-        push_in(tx, "list", b"1", 1)
-    };
-    assert_eq!(try_run(&engine, write), Err(ErrorKind::NeedsUpgrade));
-    assert_eq!(pop(&engine, "list"), None);
-    // A follower would upgrade for any op that version 1 does not have.
-    let replica = Lab::new(settings()).open_copy(engine.data_set().unwrap(), 100).unwrap();
-    replica.follow(&log(&engine, Default::default())).unwrap();
-    assert_holds(&replica, &wanted);
-    engine.checkpoint().unwrap();
-    engine.close().unwrap();
-    assert_eq!(
-        (versions(&lab.disk), lab.open().unwrap().format_version(), replica.format_version()),
-        ([Some(1); 2], 1, 1)
-    );
+/// Writes a frame that needs version 5.
+fn flush_and_put(engine: &Engine) {
+    run(engine, |tx| {
+        tx.flush(None);
+        tx.put("string".into(), &Write::new(b"1"));
+        Ok(())
+    });
 }
 
 #[test]
-fn both_generations_of_the_manifest_are_marked_before_the_first_collection() {
+fn new_data_gets_the_newest_version() {
+    assert_eq!(Lab::new(settings()).open().unwrap().format_version(), 5);
+}
+
+#[test]
+fn new_data_gets_the_wanted_version_after_any_power_cut() {
+    for (wanted, version) in [(1, 4), (4, 4), (5, 5)] {
+        let lab = Lab::new(settings());
+        assert_eq!(open_at(&lab, wanted).format_version(), version);
+        for (image, label) in power_cuts(&lab, 0) {
+            assert_eq!(open_at(&image, wanted).format_version(), version, "{label}");
+        }
+    }
+}
+
+#[test]
+fn data_of_version_4_keeps_it() {
+    let lab = Lab::new(settings());
+    open_at(&lab, 4).close().unwrap();
+    assert_eq!((lab.open().unwrap().format_version(), versions(&lab.disk)), (4, [Some(4); 2]));
+}
+
+#[test]
+fn older_data_gets_version_4_when_it_is_opened_also_after_a_power_cut() {
+    let roles: [fn(&Lab) -> Engine; 2] = [|lab| lab.open().unwrap(), |lab| lab.open_replica().unwrap()];
+    for (dir, version) in [("v1", 1), ("v2", 2)] {
+        for open in roles {
+            let lab = load_dir(dir);
+            assert_eq!(versions(&lab.disk), [Some(version); 2]);
+            let begun = lab.disk.op_count();
+            let engine = open(&lab);
+            assert_eq!((engine.format_version(), versions(&lab.disk)), (4, [Some(4); 2]));
+            for (image, label) in power_cuts(&lab, begun) {
+                let reopened = open(&image);
+                assert_eq!(reopened.stats().items, engine.stats().items, "{dir} {label}");
+                assert!(!versions(&image.disk).contains(&Some(version)), "{dir} {label}");
+            }
+        }
+    }
+}
+
+#[test]
+fn opening_older_data_as_an_archive_keeps_its_version() {
+    let lab = load_dir("v1");
+    Archive::open(Path::new(DIR), lab.components(1), None).unwrap().close().unwrap();
+    assert_eq!(versions(&lab.disk), [Some(1); 2]);
+}
+
+#[test]
+fn both_generations_of_the_manifest_are_marked_before_the_first_frame_of_version_5() {
     let lab = Lab::new(short_segments());
-    let engine = lab.open().unwrap();
-    let (begun, vfs): (_, Arc<dyn Vfs>) = (lab.disk.op_count(), Arc::new(lab.disk.clone()));
-    let shown = || inspect(&vfs, &Path::new(DIR).join("MANIFEST-0"), None).unwrap().facts[0].clone();
-    assert_eq!(shown(), ("format_version", Fact::Number(1)));
+    let engine = open_at(&lab, 4);
+    let begun = lab.disk.op_count();
     engine.upgrade_format().unwrap();
-    assert_eq!(shown(), ("format_version", Fact::Number(2)));
-    push(&engine, "list", b"1", 1);
+    flush_and_put(&engine);
     engine.checkpoint().unwrap();
     assert!(check_power_cuts(&lab, begun, |lab| lab.open().unwrap()) > 0);
 }
 
 #[test]
 fn a_replica_takes_the_version_that_the_configuration_needs() {
-    for (config, version) in [(r#"{"keys":[]}"#, 1), (r#"{"format":2,"keys":[]}"#, 2)] {
-        let primary = upgraded(&Lab::new(short_segments()));
+    for (config, version) in [(r#"{"keys":[]}"#, 4), (r#"{"format":5,"keys":[]}"#, 5)] {
+        let primary = unrecorded(&Lab::new(short_segments()));
         primary.set_config(config.as_bytes(), None).unwrap().wait().unwrap();
         let [follows, copies] =
             [(); 2].map(|()| Lab::new(short_segments()).open_copy(primary.data_set().unwrap(), 100).unwrap());
@@ -116,35 +142,26 @@ fn a_replica_takes_the_version_that_the_configuration_needs() {
 }
 
 #[test]
-fn a_replica_marks_its_manifest_before_it_follows_or_copies_a_collection() {
-    let primary = upgraded(&Lab::new(short_segments()));
+fn a_replica_marks_its_manifest_before_it_follows_a_frame_of_version_5() {
+    let primary = unrecorded(&Lab::new(short_segments()));
+    let lab = Lab::new(short_segments());
+    let replica = lab.open_copy(primary.data_set().unwrap(), 100).unwrap();
+    let mut frames = primary.read_log(Default::default()).unwrap();
     put(&primary, "string", b"1");
     delete(&primary, "string");
-    let position = primary.position().wait().unwrap();
-    push(&primary, "list", b"1", 1);
-    let frames = log(&primary, Default::default());
-    let (earlier, _) = frames.split_at(frames.len() - log(&primary, position).len());
-    primary.checkpoint().unwrap();
-    for copies in [false, true] {
-        let lab = Lab::new(short_segments());
-        let replica = lab.open_copy(primary.data_set().unwrap(), 100).unwrap();
-        replica.follow(earlier).unwrap();
-        replica.sync().wait().unwrap();
-        assert_eq!(versions(&lab.disk), [Some(1); 2]);
-        let begun = lab.disk.op_count();
-        match copies {
-            true => _ = copy_whole(&primary.snapshot_source().unwrap().unwrap(), &replica),
-            false => ship(&mut primary.read_log(position).unwrap(), &replica, 1000),
-        }
-        replica.sync().wait().unwrap();
-        assert_eq!(len(&replica, "list"), 1);
-        assert!(check_power_cuts(&lab, begun, |lab| lab.open_replica().unwrap()) > 0);
-    }
+    ship(&mut frames, &replica, 1000);
+    replica.sync().wait().unwrap();
+    assert_eq!(versions(&lab.disk), [Some(4); 2]);
+    let begun = lab.disk.op_count();
+    flush_and_put(&primary);
+    ship(&mut frames, &replica, 1000);
+    replica.sync().wait().unwrap();
+    assert!(check_power_cuts(&lab, begun, |lab| lab.open_replica().unwrap()) > 0);
 }
 
 #[test]
 fn an_archive_and_what_is_restored_from_it_have_the_version_that_their_content_needs() {
-    let primary = upgraded(&Lab::new(short_segments()));
+    let primary = unrecorded(&Lab::new(short_segments()));
     put(&primary, "string", b"1");
     let early = (PointInTime::Frame(primary.stats().appended), state(&primary), 1);
     push(&primary, "list", b"1", 200);
@@ -172,27 +189,4 @@ fn an_archive_and_what_is_restored_from_it_have_the_version_that_their_content_n
             assert_holds(&restored.open().unwrap(), wanted);
         }
     }
-}
-
-#[test]
-fn new_data_gets_the_wanted_version_after_any_power_cut_and_existing_data_keeps_its_own() {
-    let version_after_open = |lab: &Lab, wanted| {
-        let (options, components) = (OpenOptions::default().new_format(wanted), lab.components(7));
-        let engine =
-            options.primary(lab.settings.clone(), Scope::Standard, components, &|_| {}, &|_, _, _| {
-                Duration::ZERO
-            });
-        engine.unwrap().format_version()
-    };
-    let lab = Lab::new(settings());
-    assert_eq!(version_after_open(&lab, Some(4)), 4);
-    for point in lab.disk.crash_points() {
-        for choice in [Choice::None, Choice::All, Choice::Seeded(point.k())] {
-            let image =
-                Lab { disk: point.image(&choice), clock: lab.clock.clone(), settings: lab.settings.clone() };
-            assert_eq!(version_after_open(&image, Some(4)), 4, "cut at {} {choice}", point.k());
-        }
-    }
-    let existing = Lab::new(settings());
-    assert_eq!([None, Some(4)].map(|wanted| version_after_open(&existing, wanted)), [1, 1]);
 }

@@ -12,7 +12,7 @@ use emberkeep_storage::{
 };
 
 use super::*;
-use crate::golden::{blessing, load_dir, pinned_in, write_dir};
+use crate::golden::{load_dir, pinned_in};
 
 /// When the fields and the key with a deadline expire.
 const DEADLINE: Option<UnixMillis> = Some(UnixMillis(1_700_000_060_000));
@@ -61,7 +61,7 @@ fn edit(engine: &Engine) {
 
 #[test]
 fn the_ops_of_every_type_and_step_have_these_bytes() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     put(&engine, "bits", &[1; PATCHED_LEN_MIN]);
     let mut log = engine.read_log(engine.position().wait().unwrap()).unwrap();
     create(&engine);
@@ -82,7 +82,7 @@ fn the_ops_of_every_type_and_step_have_these_bytes() {
 
 #[test]
 fn the_records_of_a_stream_have_these_bytes() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let mut log = engine.read_log(engine.position().wait().unwrap()).unwrap();
     let (id, group, mut fields) = (StreamId { millis: 1_700_000_000_000, seq: 2 }, &b"mail"[..], Vec::new());
     let records = [
@@ -114,28 +114,12 @@ fn the_records_of_a_stream_have_these_bytes() {
     assert!(found.map(|element| Record::decode(element.name, element.value).unwrap()).eq(records));
 }
 
-/// Collections of all types in a snapshot, and edits of all of them in the log behind it.
-fn make_data_dir() -> Lab {
-    let lab = Lab::new(small(Fsync::Always));
-    let engine = upgraded(&lab);
-    (0..6).for_each(|number| push(&engine, "parts", &long_element(number), 1));
-    put(&engine, "bits", &[1; PATCHED_LEN_MIN]);
-    create(&engine);
-    engine.checkpoint().unwrap();
-    edit(&engine);
-    pop(&engine, "parts");
-    push(&engine, "new", b"1", 2);
-    killed(&lab)
-}
-
+/// It has collections of all types in a snapshot, and edits of all of them in the log behind it.
 #[test]
 fn todays_engine_opens_the_data_directory_of_version_2() {
-    if blessing() {
-        write_dir("v2", &make_data_dir().disk);
-    }
     let engine = load_dir("v2").open().unwrap();
     let report = engine.recovery();
-    assert_eq!((engine.format_version(), report.snapshot_entries, report.items), (2, 6, 7), "{report:?}");
+    assert_eq!((engine.format_version(), report.snapshot_entries, report.items), (4, 6, 7), "{report:?}");
     let check = |key: &str, data_type, wanted: &[Element<'_>]| {
         let entry = engine.peek(key).wait().unwrap().unwrap();
         let found = entry.collection(engine.now()).unwrap();

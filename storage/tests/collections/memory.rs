@@ -13,11 +13,9 @@ fn limited(max_bytes: u64) -> Settings {
 }
 
 fn open_in(lab: &Lab, settings: Settings, scope: Scope) -> Engine {
-    let engine = emberkeep_storage::OpenOptions::default()
+    OpenOptions::default()
         .primary(settings, scope, lab.components(7), &|_| {}, &|_, _, _| Default::default())
-        .unwrap();
-    engine.upgrade_format().unwrap();
-    engine
+        .unwrap()
 }
 
 /// Whether the scope may evict a key, judged by the prefix of its name.
@@ -38,7 +36,7 @@ fn fill(engine: &Engine, key: impl Fn(usize) -> String) -> usize {
 /// Strings and collections with and without a deadline. The log behind the snapshot edits them and changes their types.
 fn mixed(strings: usize, string_len: usize) -> (Lab, State, u64) {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     for number in 0..20 {
         for key in
             [format!("list-{number}"), format!("timed-list-{number}"), format!("string-was-list-{number}")]
@@ -110,7 +108,7 @@ fn after_a_start_with_a_fifth_of_the_memory_keys_are_exact_or_stay_gone_in_each_
 #[test]
 fn a_start_ends_although_protected_collections_alone_exceed_the_limit() {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     (0..40).for_each(|number| push(&engine, &format!("list-{number}"), &[7; 100], 200));
     (0..2000)
         .for_each(|number| drop(engine.put(format!("string-{number}").as_str(), Write::new(b"1")).unwrap()));
@@ -126,7 +124,7 @@ fn a_start_ends_although_protected_collections_alone_exceed_the_limit() {
 #[test]
 fn explain_blames_an_eviction_by_age_for_a_string_and_never_for_a_collection() {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     push(&engine, "flushed", b"1", 1);
     engine.flush(None, None).unwrap().wait().unwrap();
     ["pushed", "touched"].iter().for_each(|key| push(&engine, key, b"1", 1));
@@ -150,7 +148,7 @@ fn every_policy_evicts_only_what_the_scope_allows_also_after_both_have_changed()
         .collect();
     for (index, &eviction) in policies.iter().enumerate() {
         let lab = Lab::new(Settings { eviction, ..limited(64 << 10) });
-        let engine = upgraded(&lab);
+        let engine = unrecorded(&lab);
         for (round, scope) in
             [Scope::Standard, Scope::Volatile, Scope::All, Scope::Standard].into_iter().enumerate()
         {
@@ -206,7 +204,7 @@ fn an_edit_of_the_coldest_list_in_a_full_cache_keeps_all_old_elements_or_none() 
 #[test]
 fn a_full_cache_restarts_and_fills_a_replica_without_an_eviction() {
     let lab = Lab::new(Settings { segment_bytes: 64 << 10, ..limited(LIMIT) });
-    let (engine, random) = (upgraded(&lab), &mut Random::from_seed([3; 32]));
+    let (engine, random) = (unrecorded(&lab), &mut Random::from_seed([3; 32]));
     let keys: Vec<_> = (0..10).map(|number| format!("key-{number}")).collect();
     (0..300).for_each(|_| change(&engine, &keys, random));
     fill(&engine, |number| format!("list-{}", number % 7));
@@ -232,7 +230,7 @@ fn a_full_cache_restarts_and_fills_a_replica_without_an_eviction() {
 #[test]
 fn a_queue_that_fills_the_cache_is_kept_and_drains_also_through_another_list() {
     for eviction in [Eviction::S3Fifo, Eviction::NoEviction] {
-        let engine = upgraded(&Lab::new(Settings { eviction, ..limited(64 << 10) }));
+        let engine = unrecorded(&Lab::new(Settings { eviction, ..limited(64 << 10) }));
         let count = fill(&engine, |_| "waiting".to_owned());
         assert!(count > 400 && len(&engine, "waiting") == count, "{count}");
         assert_eq!(engine.put("string", Write::new(&[7; 200])).unwrap_err().kind(), ErrorKind::CacheFull);

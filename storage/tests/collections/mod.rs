@@ -18,8 +18,8 @@ mod watching;
 use std::time::Duration;
 
 use emberkeep_storage::{
-    Aborted, AckBarrier, DataType, Element, Engine, Error, ErrorKind, Expiry, Fsync, Key, Settings,
-    Transaction, UnixMillis, Write,
+    Aborted, AckBarrier, DataType, Element, Engine, Error, ErrorKind, Expiry, Fsync, Key, OpenOptions, Scope,
+    Settings, Transaction, UnixMillis, Write,
     inner::random::Random,
     lab::{
         history::{State, difference, state_of},
@@ -36,11 +36,18 @@ fn settings() -> Settings {
     Settings { segment_bytes: 1 << 20, staging_bytes: 1 << 20, ..small(Fsync::Always) }
 }
 
-fn upgraded(lab: &Lab) -> Engine {
+/// Opens an engine whose disk records no crash points.
+fn unrecorded(lab: &Lab) -> Engine {
     lab.disk.stop_recording();
-    let engine = lab.open().unwrap();
-    engine.upgrade_format().unwrap();
-    engine
+    lab.open().unwrap()
+}
+
+/// Opens an engine that gives new data this format version.
+fn open_at(lab: &Lab, version: u16) -> Engine {
+    let (options, components) = (OpenOptions::default().new_format(version), lab.components(7));
+    options
+        .primary(lab.settings.clone(), Scope::Standard, components, &|_| {}, &|_, _, _| Duration::ZERO)
+        .unwrap()
 }
 
 /// The disk after the process was killed.

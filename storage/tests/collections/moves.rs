@@ -39,7 +39,7 @@ fn everything() -> Chosen {
 /// A data set that waits for the keys of another, with the same system clock.
 fn receiver(old: &Lab) -> (Lab, Engine) {
     let lab = Lab { clock: old.clock.clone(), ..Lab::new(settings()) };
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     engine.share_keys(share_of);
     configure(&engine, b"moving");
     (lab, engine)
@@ -67,7 +67,7 @@ fn assert_moved(old: &Engine, lab: &Lab, new: &Engine) {
 fn a_busy_large_list_and_hash_move_once_with_a_short_renewed_deadline_and_repeated_pieces() {
     const SHORT: Duration = Duration::from_secs(3);
     let lab = Lab::new(Settings { replica_log_bytes: 1 << 30, ..settings() });
-    let (old, (new_lab, new)) = (upgraded(&lab), receiver(&lab));
+    let (old, (new_lab, new)) = (unrecorded(&lab), receiver(&lab));
     for number in 0..15 {
         push(&old, "list", &[number as u8; 1000], 100);
         set_fields(
@@ -107,8 +107,7 @@ fn generated_transactions_arrive_in_pieces_of_sampled_lengths() {
     for seed in seeds(6) {
         let lab = Lab::new(settings());
         let (old, (new_lab, new), random) =
-            (upgraded(&lab), receiver(&lab), &mut Random::from_seed(seed_bytes(seed)));
-        old.upgrade_format_to(2 + (seed % 2) as u16).unwrap();
+            (unrecorded(&lab), receiver(&lab), &mut Random::from_seed(seed_bytes(seed)));
         let keys = ["a", "b", "c", "d", "e"];
         (0..50).for_each(|_| change(&old, &keys, random));
         let mut outgoing = old.read_out(everything()).unwrap();
@@ -127,7 +126,7 @@ fn generated_transactions_arrive_in_pieces_of_sampled_lengths() {
 #[test]
 fn the_deadlines_of_fields_are_converted_between_the_clocks_of_both_data_sets() {
     let lab = Lab::new(settings());
-    let old = upgraded(&lab);
+    let old = unrecorded(&lab);
     // The engine's time does not follow the system clock back.
     lab.clock.jump_wall(-3_600_000);
     let (_, new) = receiver(&lab);
@@ -151,9 +150,9 @@ fn the_deadlines_of_fields_are_converted_between_the_clocks_of_both_data_sets() 
 }
 
 #[test]
-fn a_piece_is_refused_without_the_upgrade_and_without_the_value_that_it_continues() {
+fn a_piece_is_refused_without_the_value_that_it_continues() {
     let lab = Lab::new(settings());
-    let old = upgraded(&lab);
+    let old = unrecorded(&lab);
     push(&old, "list", &[7; 1000], 600);
     let mut outgoing = old.read_out(everything()).unwrap();
     let parts = [(); 3].map(|()| outgoing.next(1).unwrap());
@@ -162,7 +161,6 @@ fn a_piece_is_refused_without_the_upgrade_and_without_the_value_that_it_continue
     assert!(matches!(Ops::parse(&edit).unwrap().iter().next(), Some(Op::Put(put)) if put.value.len() < 20));
     let refusal =
         |engine: &Engine, piece: &[u8]| engine.take_in(piece).map(drop).map_err(|error| error.kind()).err();
-    assert_eq!(refusal(&Lab::new(settings()).open().unwrap(), &parts[0]), Some(ErrorKind::NeedsUpgrade));
     let (_, new) = receiver(&lab);
     assert_eq!([&parts[1], &edit].map(|piece| refusal(&new, piece)), [Some(ErrorKind::Conflict); 2]);
     assert_eq!([&parts[0], &parts[2]].map(|piece| refusal(&new, piece)), [None, Some(ErrorKind::Conflict)]);
@@ -172,7 +170,7 @@ fn a_piece_is_refused_without_the_upgrade_and_without_the_value_that_it_continue
 #[test]
 fn a_hash_that_a_move_has_left_behind_goes_with_its_last_field() {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     set_fields(&engine, "hash", 0..2, b"1", after(&engine, MINUTE));
     engine.share_keys(share_of);
     configure(&engine, b"moving");

@@ -26,11 +26,9 @@ fn options() -> OpenOptions {
 
 fn open(lab: &Lab, options: &OpenOptions) -> Engine {
     lab.disk.stop_recording();
-    let engine = options
+    options
         .primary(lab.settings.clone(), Scope::Standard, lab.components(7), &|_| {}, &|_, _, _| Duration::ZERO)
-        .unwrap();
-    engine.upgrade_format_to(4).unwrap();
-    engine
+        .unwrap()
 }
 
 fn protect(engine: &Engine, prefix: &str) {

@@ -26,11 +26,6 @@ const NAMES: u64 = 24;
 /// A primary and its replica.
 type Pair = [Engine; 2];
 
-fn latest(engine: Engine) -> Engine {
-    engine.upgrade_format_to(3).unwrap();
-    engine
-}
-
 /// Renames some keys in one transaction, with edits in between. Sometimes it creates or deletes one.
 fn shuffle(engine: &Engine, random: &mut Random) {
     let steps: Vec<_> =
@@ -89,16 +84,15 @@ impl Around for Busy {
 
 #[test]
 fn renames_during_a_snapshot_of_a_primary_or_a_replica_lose_no_value() {
-    snapshots_lose_nothing_during(shuffle, 3);
+    snapshots_lose_nothing_during(shuffle);
 }
 
-/// Checks restarts and copies from snapshots that were taken during this work, which needs this format version.
-pub(super) fn snapshots_lose_nothing_during(work: Work, version: u16) {
+/// Checks restarts and copies from snapshots that were taken during this work.
+pub(super) fn snapshots_lose_nothing_during(work: Work) {
     for seed in seeds(12) {
         let settings = || Settings { stripes: Some(4), replica_log_bytes: 1 << 30, ..settings() };
         let (labs, busy) = ([Lab::new(settings()), Lab::new(settings())], Busy::default());
         let primary = Engine::open(settings(), busy.components(&labs[0], 7)).unwrap();
-        primary.upgrade_format_to(version).unwrap();
         labs[1].open_copy(primary.data_set().unwrap(), 100).unwrap().close().unwrap();
         let engines =
             [primary, Engine::open_replica(settings(), busy.components(&labs[1], 8), None, &|_| {}).unwrap()];
@@ -114,7 +108,6 @@ pub(super) fn snapshots_lose_nothing_during(work: Work, version: u16) {
             ship(&mut engine.read_log(position).unwrap(), &copy, 5000);
             assert_holds(&copy, &wanted);
         }
-        assert_eq!(engines[1].format_version(), version);
         busy.0.lock().unwrap().take();
     }
 }
@@ -122,7 +115,7 @@ pub(super) fn snapshots_lose_nothing_during(work: Work, version: u16) {
 #[test]
 fn a_value_survives_the_flush_of_its_old_namespace_in_the_same_transaction() {
     let lab = Lab::new(settings());
-    let engine = latest(lab.open().unwrap());
+    let engine = lab.open().unwrap();
     push(&engine, "list", b"job", 5000);
     let moved = Key { namespace: 1, bytes: b"list" };
     run(&engine, |tx| {
@@ -136,7 +129,7 @@ fn a_value_survives_the_flush_of_its_old_namespace_in_the_same_transaction() {
 #[test]
 fn a_string_that_a_startup_evicts_under_its_old_key_stays_gone() {
     let lab = Lab::new(Settings { compress: None, ..settings() });
-    let engine = latest(lab.open().unwrap());
+    let engine = lab.open().unwrap();
     (0..200).for_each(|number| put(&engine, &number.to_string(), &[7; 5000]));
     (0..200).for_each(|number| {
         assert!(run(&engine, |tx| Ok(
@@ -155,7 +148,7 @@ fn a_string_that_a_startup_evicts_under_its_old_key_stays_gone() {
 
 #[test]
 fn the_golden_ops_of_a_rename_have_these_bytes() {
-    let engine = latest(Lab::new(settings()).open().unwrap());
+    let engine = Lab::new(settings()).open().unwrap();
     put(&engine, "string", &[1; PATCHED_LEN_MIN]);
     push(&engine, "list", b"job", 5000);
     let (mut log, mut frames, mut ops) =
@@ -177,7 +170,7 @@ fn a_renamed_value_counts_once_during_startup() {
     let settings =
         Settings { max_bytes: Some(400_000), staging_bytes: 16 << 10, stripes: Some(4), ..settings() };
     let lab = Lab::new(settings);
-    let engine = latest(lab.open().unwrap());
+    let engine = lab.open().unwrap();
     (0..25).for_each(|_| push(&engine, "0", &[7; 1000], 10));
     (0..100).for_each(|number| put(&engine, &format!("string-{number}"), &[7; 500]));
     for number in 0..8 {
@@ -190,7 +183,7 @@ fn a_renamed_value_counts_once_during_startup() {
 
 #[test]
 fn a_reader_of_changes_gets_the_length_and_the_media_type_of_a_renamed_string() {
-    let engine = latest(Lab::new(settings()).open().unwrap());
+    let engine = Lab::new(settings()).open().unwrap();
     engine
         .put("old", Write { content_type: Some("text/plain"), ..Write::new(&[7; 5000]) })
         .unwrap()

@@ -57,7 +57,6 @@ fn pushes_pops_renames_and_recreations_between_the_chunks_of_a_snapshot_are_appl
         let components = lab.components(7);
         let vfs = wrap(components.vfs.clone(), busy.clone());
         let engine = Engine::open(lab.settings.clone(), Components { vfs, ..components }).unwrap();
-        engine.upgrade_format_to(2 + (seed % 2) as u16).unwrap();
         for key in busy_keys() {
             push(&engine, &key, b"job", 200);
             (0..130).for_each(|number| {
@@ -117,7 +116,7 @@ const SNAPSHOT_KEYS: u64 = 4;
 /// A snapshot of one file with a list and a hash in three parts each, and edits of both in the log behind it.
 fn with_parts() -> (Lab, State) {
     let lab = Lab::new(Settings { stripes: Some(1), segment_bytes: 256 << 10, ..settings() });
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     put(&engine, "first", b"1");
     (0..70).for_each(|number| push(&engine, "list", &[number; 1000], 10));
     (0..7).for_each(|number| {

@@ -99,14 +99,9 @@ impl Tiered {
 
     fn try_open(&self) -> Result<Engine, Error> {
         let (options, components) = self.parts();
-        let engine = options.primary(
-            self.lab.settings.clone(),
-            Scope::default(),
-            components,
-            &|_| {},
-            &|_, _, _| Duration::ZERO,
-        )?;
-        engine.upgrade_format_to(3).map(|()| engine)
+        options.primary(self.lab.settings.clone(), Scope::default(), components, &|_| {}, &|_, _, _| {
+            Duration::ZERO
+        })
     }
 
     fn open(&self) -> Engine {
@@ -223,19 +218,18 @@ fn churn_keeps_the_file_small_and_writes_each_byte_less_than_twice() {
 
 #[test]
 fn edits_and_renames_find_values_that_are_cold_only_on_a_replica_or_in_a_replay() {
-    find_cold_values(3, |engine, random| change(engine, &["a", "b", "c", "d", "e", "f"], random));
+    find_cold_values(|engine, random| change(engine, &["a", "b", "c", "d", "e", "f"], random));
 }
 
 #[test]
 fn moves_of_elements_find_lists_that_are_cold_only_on_a_replica_or_in_a_replay() {
-    find_cold_values(4, draining::shuffle);
+    find_cold_values(draining::shuffle);
 }
 
-fn find_cold_values(version: u16, work: fn(&Engine, &mut Random)) {
+fn find_cold_values(work: fn(&Engine, &mut Random)) {
     let (mut node, mut random) = (Tiered::new(), Random::from_seed([2; 32]));
     node.tier.spills_all = true;
     let primary = Tiered::new().open();
-    primary.upgrade_format_to(version).unwrap();
     let (replica, mut log) =
         (node.replica(primary.data_set().ok()), primary.read_log(Default::default()).unwrap());
     for round in 0..60 {

@@ -20,7 +20,7 @@ fn logged(engine: &Engine, write: impl FnOnce()) -> u64 {
 #[test]
 fn a_panic_or_an_error_in_a_transaction_writes_nothing_and_the_engine_goes_on() {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     push(&engine, "list", b"old", 300);
     put(&engine, "string", b"old");
     let (wanted, appended) = (state(&engine), engine.stats().appended);
@@ -41,7 +41,7 @@ fn a_panic_or_an_error_in_a_transaction_writes_nothing_and_the_engine_goes_on() 
 
 #[test]
 fn a_write_beyond_a_limit_aborts_the_whole_transaction() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let (longest, key) = (engine.settings().max_value_bytes, "k".repeat(engine.settings().max_key_bytes + 1));
     for (key, element_len, count, kind) in [
         ("list", longest + 1, 1, ErrorKind::ValueTooLong),
@@ -59,7 +59,7 @@ fn a_write_beyond_a_limit_aborts_the_whole_transaction() {
 
 #[test]
 fn a_transaction_that_reads_keys_without_end_is_refused() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let work = |tx: &mut Transaction<'_>| {
         push_in(tx, "list", b"1", 1)?;
         let mut name = vec![b'k'; 1 << 20];
@@ -75,7 +75,7 @@ fn a_transaction_that_reads_keys_without_end_is_refused() {
 /// Regression: it had locked nothing, so it ended as if it had only read.
 #[test]
 fn a_transaction_whose_only_write_is_refused_is_aborted() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let (long_key, long_value) = ("k".repeat(65), vec![7; engine.settings().max_value_bytes + 1]);
     for (key, value) in [("", &b"1"[..]), (&long_key, b"1"), ("key", &long_value)] {
         let refusal = engine.put(key, Write::new(value)).unwrap_err().kind();
@@ -90,7 +90,7 @@ fn a_transaction_whose_only_write_is_refused_is_aborted() {
 #[test]
 fn a_transaction_of_100_000_keys_is_one_frame() {
     let lab = Lab::new(Settings { max_value_bytes: 16 << 20, ..settings() });
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     let before = engine.stats().appended;
     run(&engine, |tx| (0..100_000).try_for_each(|number| push_in(tx, &number.to_string(), b"1", 1)));
     assert_eq!(engine.stats().appended, before.next());
@@ -102,7 +102,7 @@ fn a_transaction_of_100_000_keys_is_one_frame() {
 fn a_flush_in_a_transaction_removes_what_came_before_it_and_keeps_what_follows() {
     for namespace in [None, Some(0)] {
         let lab = Lab::new(settings());
-        let engine = upgraded(&lab);
+        let engine = unrecorded(&lab);
         ["edited", "untouched"].iter().for_each(|key| push(&engine, key, b"old", 3));
         let names = run(&engine, |tx| {
             ["edited", "created"].iter().try_for_each(|key| push_in(tx, key, b"before", 1))?;
@@ -122,7 +122,7 @@ fn a_flush_in_a_transaction_removes_what_came_before_it_and_keeps_what_follows()
 
 #[test]
 fn an_answer_waits_for_the_edit_that_it_has_made_or_seen() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     push(&engine, "list", b"job", 1);
     let mut barriers = [AckBarrier::default(); 2];
     // The second finds nothing, because of a pop that a power cut would undo.
@@ -136,7 +136,7 @@ fn an_answer_waits_for_the_edit_that_it_has_made_or_seen() {
 
 #[test]
 fn an_edit_logs_only_its_change_and_an_entry_that_was_read_stays_as_it_was() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     push(&engine, "list", &[7; 100], 5000);
     let read = engine.peek("list").wait().unwrap().unwrap();
     assert!(logged(&engine, || push(&engine, "list", b"job", 1)) < 200);
@@ -148,7 +148,7 @@ fn an_edit_logs_only_its_change_and_an_entry_that_was_read_stays_as_it_was() {
 #[test]
 fn a_long_string_is_logged_whole_once_and_then_by_its_patches() {
     let lab = Lab::new(Settings { compress: Some(Codec::Zstd), compress_threshold: 64, ..settings() });
-    let (engine, mut wanted) = (upgraded(&lab), vec![1; 10 * PATCHED_LEN_MIN]);
+    let (engine, mut wanted) = (unrecorded(&lab), vec![1; 10 * PATCHED_LEN_MIN]);
     let write = Write { content_type: Some("image/bmp"), expiry: Expiry::In(MINUTE), ..Write::new(&wanted) };
     engine.put("bits", write).unwrap().wait().unwrap();
     for (round, offset) in [5, 0, 30_000, wanted.len() - 1, wanted.len() + 100].into_iter().enumerate() {

@@ -32,7 +32,7 @@ fn is_woken(waiter: &Waiter) -> bool {
 
 #[test]
 fn a_watch_notices_a_key_that_came_and_went_and_no_other_key() {
-    let engine = upgraded(&Lab::new(Settings { stripes: Some(1), ..settings() }));
+    let engine = unrecorded(&Lab::new(Settings { stripes: Some(1), ..settings() }));
     let watches = ["list", "string", "other"].map(|key| watch(&engine, key));
     push(&engine, "list", b"1", 1);
     pop(&engine, "list");
@@ -44,7 +44,7 @@ fn a_watch_notices_a_key_that_came_and_went_and_no_other_key() {
 #[test]
 fn a_watch_notices_a_flush_of_a_key_that_existed_and_outlives_it() {
     for namespace in [None, Some(0)] {
-        let engine = upgraded(&Lab::new(settings()));
+        let engine = unrecorded(&Lab::new(settings()));
         push(&engine, "there", b"1", 1);
         let (there, absent, waiting) =
             (watch(&engine, "there"), watch(&engine, "absent"), waiter(&engine, &["absent"]));
@@ -62,7 +62,7 @@ fn a_watch_notices_a_flush_of_a_key_that_existed_and_outlives_it() {
 #[test]
 fn a_watch_notices_an_expiry_but_not_the_removal_of_a_key_that_had_expired_before() {
     let lab = Lab::new(settings());
-    let engine = upgraded(&lab);
+    let engine = unrecorded(&lab);
     push(&engine, "list", b"1", 1);
     expire_in(&engine, "list", MINUTE);
     let early = watch(&engine, "list");
@@ -75,7 +75,7 @@ fn a_watch_notices_an_expiry_but_not_the_removal_of_a_key_that_had_expired_befor
 
 #[test]
 fn waiters_are_woken_one_by_one_in_their_order_and_keep_their_places() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let other_type = engine.waiter(["jobs".into()], DataType::SortedSet);
     let [first, second, third] = [(); 3].map(|()| waiter(&engine, &["jobs"]));
     for _ in 0..2 {
@@ -95,7 +95,7 @@ fn waiters_are_woken_one_by_one_in_their_order_and_keep_their_places() {
 
 #[test]
 fn a_waiter_that_leaves_passes_on_the_wake_up_of_each_of_its_keys() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let (both, second) = (waiter(&engine, &["a", "b"]), waiter(&engine, &["b"]));
     run(&engine, |tx| ["a", "b"].iter().try_for_each(|key| push_in(tx, key, b"1", 1)));
     assert_eq!([&both, &second].map(is_woken), [true, false]);
@@ -106,7 +106,7 @@ fn a_waiter_that_leaves_passes_on_the_wake_up_of_each_of_its_keys() {
 
 #[test]
 fn a_key_is_awaited_while_it_has_elements_of_the_type_that_a_waiter_wants() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let (waiting, _watch) = (waiter(&engine, &["list", "hash", "absent"]), watch(&engine, "watched"));
     ["list", "watched"].iter().for_each(|key| push(&engine, key, b"1", 1));
     set_fields(&engine, "hash", 0..1, b"1", None);
@@ -120,7 +120,7 @@ fn a_key_is_awaited_while_it_has_elements_of_the_type_that_a_waiter_wants() {
 
 #[test]
 fn a_new_entry_wakes_readers_that_wait_at_lower_ids_and_one_consumer_of_each_group() {
-    let engine = upgraded(&Lab::new(settings()));
+    let engine = unrecorded(&Lab::new(settings()));
     let (id, mut packed) = (|millis| StreamId { millis, seq: 0 }, Vec::new());
     let insert = |record| {
         run(&engine, |tx| {

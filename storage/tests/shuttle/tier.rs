@@ -64,7 +64,6 @@ fn race() {
     let (disk, mut tier) = (SimDisk::new(), TierSettings::new("/data", 1 << 20));
     tier.spills_all = true;
     let engine = open(&disk, Some(tier));
-    engine.upgrade_format().unwrap();
     // Each lookup spills one value to a page of its own, so compaction is due. It begins with the shortest values.
     for (number, key) in
         KEYS.map(String::from).into_iter().chain((0..34).map(|number| number.to_string())).enumerate()

@@ -38,9 +38,7 @@ fn open(disk: &SimDisk) -> Engine {
         stripes: Some(4),
         ..Settings::new("/data")
     };
-    let engine = Engine::open(settings, components).unwrap();
-    engine.upgrade_format().unwrap();
-    engine
+    Engine::open(settings, components).unwrap()
 }
 
 pub(super) fn spawn(engine: &Engine, times: usize, act: fn(&Engine)) -> thread::JoinHandle<()> {

@@ -2,10 +2,10 @@
 
 use super::*;
 
-/// A first set of one node and a second one of `size`, in this format version. Also returns a key of the second set.
-fn start(size: usize, format: u8) -> (Cluster, String) {
+/// A first set of one node and a second one of `size`. Also returns a key of the second set.
+fn start(size: usize) -> (Cluster, String) {
     budget::reserve(size + 2);
-    let live = Cluster::of(&[1, size], &[&format!("--format-version={format}")]);
+    let live = Cluster::of(&[1, size], &[]);
     let key = live.key_of_set(2);
     (live, key)
 }
@@ -40,7 +40,7 @@ fn wait_for_step_down(set: &[Node]) {
 #[test]
 fn a_replaced_set_does_not_take_over_because_its_directories_were_moved() {
     for size in [1, 3] {
-        let (mut live, key) = start(size, 4);
+        let (mut live, key) = start(size);
         let mut copy = replace_by_copy(&mut live, &key);
         for node in &mut live[1..] {
             node.data_dir = clone(&node.data_dir, "moved");
@@ -53,8 +53,8 @@ fn a_replaced_set_does_not_take_over_because_its_directories_were_moved() {
     }
 }
 
-fn a_moved_set_restarts(format: u8, size: usize, moved: usize) {
-    let (mut live, key) = start(size, format);
+fn a_moved_set_restarts(size: usize, moved: usize) {
+    let (mut live, key) = start(size);
     let mut copy = replace_by_copy(&mut live, &key);
     live[0].kill();
     live[1..=moved].iter_mut().for_each(|node| node.data_dir = clone(&node.data_dir, "moved"));
@@ -69,19 +69,19 @@ fn a_moved_set_restarts(format: u8, size: usize, moved: usize) {
 
 #[test]
 fn a_moved_node_that_was_replaced_does_not_take_over_after_a_restart() {
-    [4, 3].into_iter().for_each(|format| a_moved_set_restarts(format, 1, 1));
+    a_moved_set_restarts(1, 1);
 }
 
 #[test]
 fn a_moved_set_that_was_replaced_does_not_take_over_after_a_restart() {
-    a_moved_set_restarts(4, 3, 3);
-    a_moved_set_restarts(3, 3, 2);
+    a_moved_set_restarts(3, 3);
+    a_moved_set_restarts(3, 2);
 }
 
 #[test]
 fn an_attached_copy_takes_over_after_a_restart() {
-    for (format, size) in [(4, 1), (3, 1), (4, 3)] {
-        let (mut live, key) = start(size, format);
+    for size in [1, 3] {
+        let (mut live, key) = start(size);
         replace_by_copy(&mut live, &key);
         live[0].kill();
         live[1..].iter().for_each(|node| _ = node.run_offline("cluster attach").is(0, &[]));
@@ -95,8 +95,8 @@ fn an_attached_copy_takes_over_after_a_restart() {
 /// Regression: it took over with the data from before the second replacement, and the cluster lost the successor's writes.
 #[test]
 fn a_member_that_has_missed_the_takeover_for_which_it_was_attached_displaces_no_later_successor() {
-    for (format, restarts) in [(4, false), (3, true)] {
-        let (mut live, key) = start(3, format);
+    for restarts in [false, true] {
+        let (mut live, key) = start(3);
         replace_by_copy(&mut live, &key);
         live[1..].iter().for_each(|node| _ = node.run_offline("cluster attach").is(0, &[]));
         live[1..3].iter_mut().for_each(Node::spawn);
@@ -146,7 +146,7 @@ fn a_move_is_recorded_although_the_first_report_only_updates_the_first_set() {
 /// Release 0.2.0 does not store that a promotion has ended while the old primary is down.
 #[test]
 fn a_node_that_an_older_release_has_promoted_follows_its_successor() {
-    let (mut live, key) = start(1, 3);
+    let (mut live, key) = start(1);
     let replace = |old: &mut Node, first: &Node, value| {
         let new = old.site.start(value, &["--replica-of", &url(old)]);
         eventually(|| new.is_ready() && lists(&new, 1, old));

@@ -248,7 +248,7 @@ fn a_successor_waits_for_the_cluster_if_its_former_replica_follows_cut_off_old_m
     eventually(|| has(&live[0], &key, "last") && put(&live[0], &key, "again") < 300);
 }
 
-/// Before format version 4, a read replica forgets its sources at a restart.
+/// The data of an older release has no stored sources.
 #[test]
 fn a_successor_does_not_follow_an_old_member_that_a_replica_without_sources_names() {
     let (mut live, mut successor, mut replica, key) = mislead_replica(in_a_high_term(&[1, 3]));

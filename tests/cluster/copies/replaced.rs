@@ -263,31 +263,25 @@ fn an_original_follows_a_refused_replica_that_has_replaced_it_later() {
 }
 
 #[test]
-fn a_node_that_has_missed_its_own_move_serves_there_and_needs_a_promotion_elsewhere_in_an_older_format() {
-    for format in ["--format-version=4", "--format-version=3"] {
-        let mut live = Cluster::of(&[1, 1], &[format]);
-        let key = live.key_of_set(2);
-        let [first, second] = live.get_disjoint_mut([0, 1]).unwrap();
-        second.kill();
-        let before = configure(&second.data_dir, |_| ());
-        second.renumber();
-        second.serve();
-        eventually(|| lists(first, 1, second) && lists(second, 1, second));
-        second.kill();
-        configure(&second.data_dir, |config| *config = before.clone());
-        second.serve();
-        eventually(|| lists(second, 1, second) && put(first, &key, "later") < 300);
+fn a_node_that_has_missed_its_own_move_serves_there_and_elsewhere() {
+    let mut live = Cluster::of(&[1, 1], &[]);
+    let key = live.key_of_set(2);
+    let [first, second] = live.get_disjoint_mut([0, 1]).unwrap();
+    second.kill();
+    let before = configure(&second.data_dir, |_| ());
+    second.renumber();
+    second.serve();
+    eventually(|| lists(first, 1, second) && lists(second, 1, second));
+    second.kill();
+    configure(&second.data_dir, |config| *config = before.clone());
+    second.serve();
+    eventually(|| lists(second, 1, second) && put(first, &key, "later") < 300);
 
-        second.kill();
-        configure(&second.data_dir, |config| *config = before);
-        second.renumber();
-        second.serve();
-        // Without a record of the move, it cannot tell its second address from that of a successor.
-        if format.ends_with('3') {
-            second.site.run(&format!("promote --force {}", url(second))).is(0, &[]);
-        }
-        eventually(|| lists(first, 1, second) && has(first, &key, "later"));
-    }
+    second.kill();
+    configure(&second.data_dir, |config| *config = before);
+    second.renumber();
+    second.serve();
+    eventually(|| lists(first, 1, second) && has(first, &key, "later"));
 }
 
 #[test]
@@ -386,10 +380,10 @@ fn a_successor_does_not_follow_its_predecessor_in_the_map_of_a_rolled_back_first
 }
 
 #[test]
-fn a_successor_at_the_old_address_can_be_replaced_in_an_older_format() {
+fn a_successor_at_the_old_address_can_be_replaced() {
     budget::reserve(3);
     let site = Site::new();
-    let mut sets = Cluster::plan(&site, &[1, 1], &["--format-version=3"]).start();
+    let mut sets = Cluster::plan(&site, &[1, 1], &[]).start();
     let key = sets.key_of_set(2);
     let mut replica = site.start("replica", &["--replica-of", &url(&sets[1])]);
     eventually(|| has(&replica, &key, ""));

@@ -2,9 +2,7 @@
 
 use std::{fs, net::TcpListener};
 
-use super::{
-    FORMAT_3, has_stored, replica_of, restart_without, role_file, run_trusting, unverifiable_replica_of,
-};
+use super::{has_stored, replica_of, restart_without, role_file, run_trusting, unverifiable_replica_of};
 use crate::support::{Node, Security, Site, budget, wait::eventually};
 
 /// Starts a node, and checks that it follows `successor` before it serves.
@@ -61,14 +59,13 @@ fn an_old_primary_follows_a_dead_successor_that_a_restarted_replica_names() {
 }
 
 #[test]
-fn with_format_3_an_old_primary_follows_a_dead_successor_until_it_is_promoted() {
-    let mut old = Node::start(FORMAT_3);
+fn an_old_primary_follows_a_dead_successor_until_it_is_promoted() {
+    let mut old = Node::start(&[]);
     let [mut new, mut witness] = [(); 2].map(|()| replica_of(&old));
     eventually(|| has_stored(&new, &witness));
     restart_without(&mut witness, &mut old);
     new.run("promote").is(0, &[]);
     new.kill();
-    assert!(!role_file(&witness).contains("successor"), "a released format does not change");
     starts_as_replica_of(&mut old, &new);
     old.run("promote --force").is(0, &[]);
     old.restart();
@@ -148,7 +145,7 @@ fn an_old_primary_follows_the_head_of_the_chain_that_its_replicas_have_joined() 
 
 #[test]
 fn a_running_old_primary_finds_a_successor_that_does_not_know_its_address() {
-    let mut old = Node::start(FORMAT_3);
+    let mut old = Node::start(&[]);
     let mut middle = replica_of(&old);
     let mut end = replica_of(&middle);
     eventually(|| has_stored(&old, &end));
@@ -287,8 +284,8 @@ fn a_running_primary_asks_a_replica_that_is_not_connected() {
 
 #[test]
 fn an_old_primary_asks_the_end_of_its_chain() {
-    for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
-        let mut old = Site::with(security).start("old", flags);
+    for security in [Security::TlsAndKeys, Security::Plain] {
+        let mut old = Site::with(security).start("old", &[]);
         let mut middle = replica_of(&old);
         let end = replica_of(&middle);
         eventually(|| has_stored(&old, &end));

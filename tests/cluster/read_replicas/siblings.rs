@@ -3,8 +3,7 @@
 use std::{fs, thread};
 
 use super::{
-    FORMAT_3, announce, has_stored, promote_at_once, replica_of, restart_without, role_file, run_trusting,
-    unverifiable_replica_of,
+    announce, has_stored, promote_at_once, replica_of, role_file, run_trusting, unverifiable_replica_of,
 };
 use crate::support::{
     Cluster, Node, Security, Site, budget,
@@ -141,12 +140,12 @@ fn health_warns_when_the_old_primary_follows_another_promoted_replica() {
 
 #[test]
 fn a_replica_is_not_promoted_beside_a_sibling_that_joined_after_its_last_survey() {
-    for (security, flags) in [(Security::TlsAndKeys, &[][..]), (Security::Plain, FORMAT_3)] {
-        let mut primary = Site::with(security).start("primary", flags);
+    for security in [Security::TlsAndKeys, Security::Plain] {
+        let mut primary = Site::with(security).start("primary", &[]);
         let mut old = replica_of(&primary);
         let without_sibling = wait_for("the first survey", || {
             let role = role_file(&old);
-            (flags == FORMAT_3 || role.contains("sources")).then_some(role).ok_or("no sources")
+            role.contains("sources").then_some(role).ok_or("no sources")
         });
         let young = replica_of(&primary);
         eventually(|| has_stored(&young, &old));
@@ -201,7 +200,7 @@ fn a_replica_that_has_stored_no_sources_yet_is_not_promoted_beside_a_candidate()
     let [mut old, young] = [(); 2].map(|()| replica_of(&primary));
     eventually(|| has_stored(&young, &old));
     primary.kill();
-    // As after a restart just after the upgrade to format version 4.
+    // As at the first startup on older data.
     old.kill();
     let mut role: serde_json::Value = serde_json::from_str(&role_file(&old)).unwrap();
     role.as_object_mut().unwrap().remove("sources");
@@ -209,19 +208,6 @@ fn a_replica_that_has_stored_no_sources_yet_is_not_promoted_beside_a_candidate()
     old.serve();
     young.run("promote").is(0, &[]);
     old.run("promote --force").is(2, &["takes writes for this data"]);
-}
-
-#[test]
-fn with_format_3_a_promoted_replica_still_warns_of_its_promoted_sibling_after_a_restart() {
-    let mut primary = Node::start(FORMAT_3);
-    let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
-    eventually(|| has_stored(&first, &second));
-    primary.kill();
-    first.run("promote").is(0, &[]);
-    first.kill();
-    second.run("promote").is(0, &[]);
-    first.serve();
-    eventually(|| first.health().contains("another server takes writes"));
 }
 
 #[test]
@@ -246,18 +232,6 @@ fn the_end_of_one_chain_is_not_promoted_beside_that_of_another() {
     middles.iter_mut().for_each(Node::kill);
     second.run("promote").is(0, &[]);
     first.run("promote").is(2, &["takes writes for this data"]);
-}
-
-#[test]
-fn with_format_3_a_restarted_replica_with_a_sibling_needs_force() {
-    let mut primary = Node::start(FORMAT_3);
-    let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));
-    eventually(|| has_stored(&second, &first));
-    restart_without(&mut second, &mut primary);
-    first.run("promote").is(0, &[]);
-    second.run("promote").is(2, &["takes writes for this data"]);
-    first.kill();
-    second.run("promote").is(2, &["promote --force"]);
 }
 
 #[test]

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use crate::{
-    cluster::format::formats,
-    support::{
-        Cluster, Endpoint, Load, Node, budget,
-        wait::wait_for,
-        wire::{Value, ValueExt},
-    },
+use crate::support::{
+    Cluster, Endpoint, Load, Node, budget,
+    wait::wait_for,
+    wire::{Value, ValueExt},
 };
 
 /// Elements of a list: several pieces of a move.
@@ -78,25 +75,4 @@ fn a_large_busy_list_survives_a_slot_move_and_a_failover() {
             assert_eq!(found.items().iter().map(ValueExt::text).collect::<Vec<_>>(), expected, "{list}");
         }
     }
-}
-
-#[test]
-fn a_move_upgrades_the_set_that_receives_a_collection_and_the_command_upgrades_all() {
-    let mut cluster = Cluster::of(&[1], &["--format-version", "1"]);
-    cluster.join(1, &[]);
-    cluster.wait_for_slots(&[8192, 8192]);
-    let mut first = cluster[0].connect();
-    let sets: Vec<_> = (0..100)
-        .map(|n| n.to_string())
-        .filter(|set| !first.run(&["SADD", set, "member"]).is_error())
-        .collect();
-    assert_eq!(formats(&cluster), [2, 1]);
-    let run = |words| wait_for(words, || cluster[0].run(&format!("cluster {words}")).ok());
-    run("weight 2 3");
-    cluster.wait_for_slots(&[4096, 12288]);
-    assert_eq!(formats(&cluster), [2, 2]);
-    let redis = [cluster[0].at, cluster[1].at];
-    sets.iter().for_each(|set| assert_eq!(anywhere(&redis, &["SREM", set, "member"]).1.int(), 1));
-    run("upgrade --to 3");
-    assert_eq!(formats(&cluster), [3, 3]);
 }

@@ -58,10 +58,8 @@ fn write_some(set: &Cluster, node: usize) -> Book {
 
 #[test]
 fn a_setting_that_cannot_work_is_refused_and_health_names_a_zone_with_a_quorum() {
-    let set = in_zones(&["east", "east", "west"], &["--format-version", "2"]);
+    let set = in_zones(&["east", "east", "west"], &[]);
     until_finding(&set[2], "the loss of zone east would stop writes");
-    refuses(&set[0], "switch west", "cluster upgrade --to 3");
-    wait_for("the upgrade", || set[0].run("cluster upgrade --to 3").ok());
     refuses(&set[0], "switch north", "no member is in zone north, known=[east,west]");
     refuses(&set[1], "zones --voting east", "found=2");
     refuses(&set[2], "zones --primary west --voting east", "must be one of the voting zones");

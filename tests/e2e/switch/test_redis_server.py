@@ -115,7 +115,7 @@ def test_the_first_start_loads_all_or_nothing_and_changes_no_file(site, product,
 
 
 def test_the_files_of_redis_load_into_a_data_directory_that_a_failed_startup_left(site):
-    site.run("emberkeep --port 0 --resp-port 0 --data-dir emberkeep --format-version 1").says("listening on").kill()
+    site.run("emberkeep --port 0 --resp-port 0 --data-dir emberkeep ").says("listening on").kill()
     (site.path / "appendonly.aof").write_bytes(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
     assert start(site, "--appendonly yes").says("Ready to accept").client()("GET n") == "1"
 

@@ -1,10 +1,10 @@
 //! Backups release their source, survive interruptions, and lose no key in a restore.
 
-use std::{thread, time::Duration};
+use std::time::Duration;
 
 use super::{SHORT_LOG, fill, names_in, operation, overwrite, snapshot, wait_for_finding};
 use crate::support::{
-    Book, Cluster, Node, Security, Site, Writer, gate::Gate, process::Process, wait::eventually,
+    Book, Cluster, Node, Security, Site, Writer, gate::Gate, old_data, process::Process, wait::eventually,
 };
 
 /// A lease that is not renewed has ended after this time.
@@ -65,18 +65,6 @@ fn a_waiting_backup_keeps_the_log_and_a_killed_one_releases_it() {
 }
 
 #[test]
-fn a_reader_of_the_last_release_keeps_the_log_while_it_loads_a_snapshot() {
-    let node = Node::start(&[SHORT_LOG, &["--format-version=3"]].concat());
-    fill(&node, "key");
-    let get = |target: &str| node.client().ok("GET", target, &[("emberkeep-format", "3")], b"").unwrap();
-    get("/v1/log/snapshot");
-    get(&format!("/v1/log/snapshot/{}/0", names_in(&node, "snap")[0]));
-    // No event shows that a lease has not ended, so the test sleeps.
-    thread::sleep(BEYOND_A_LEASE);
-    assert!(outdate_log(&node)());
-}
-
-#[test]
 fn a_backup_whose_source_is_killed_fails_and_succeeds_when_run_again() {
     let (mut node, gate) = (Node::start(SHORT_LOG), Gate::default());
     let (book, url) = (fill(&node, "key"), gate.before(&node));
@@ -96,14 +84,13 @@ fn a_backup_whose_source_is_killed_fails_and_succeeds_when_run_again() {
     }
 }
 
-/// Regression: the restored server had the default policy, evicted most keys, and only warned. Data of format version 1 has no
-/// stored policy, like that of an earlier release.
+/// Regression: the restored server had the default policy, evicted most keys, and only warned. The data of an earlier release has
+/// no stored policy.
 #[test]
 fn restored_data_that_exceeds_the_limit_is_evicted_only_with_an_explicit_policy() {
     const TOO_LOW: &str = "--max-memory=128KiB";
-    let original = Node::start(&["--eviction=noeviction", "--format-version=1"]);
-    let (book, site) = (fill(&original, "key"), &original.site);
-    original.run("backup shop").is(0, &[]);
+    let site = &Site::new();
+    old_data::write_backup(&site.path("shop"));
     let restore = |node: &Node| {
         site.run(&format!("restore shop --to {}", node.data_dir.display())).is(0, &[]);
     };
@@ -116,7 +103,7 @@ fn restored_data_that_exceeds_the_limit_is_evicted_only_with_an_explicit_policy(
         }
     }
     alone.set_flags(&[TOO_LOW, "--eviction=noeviction"]).serve();
-    book.verify(alone.at, &[]);
+    old_data::entries().for_each(|(key, value)| assert!(alone.get(&key) == Some(value), "{key}"));
     let mut cache = site.node("cache", &[TOO_LOW, "--eviction=s3fifo"]);
     restore(&cache);
     cache.serve();

@@ -41,7 +41,7 @@ impl Row {
                 "--eviction=noeviction",
             ],
             Row::Shrink => &["--autoscale=1..2", "--autoscale-shrink-after=10s"],
-            Row::Upgrade => &["--format-version=3"],
+            Row::Upgrade => &["--format-version=4"],
             _ => &[],
         }
     }
@@ -150,7 +150,7 @@ impl Scene {
             }
             Row::Upgrade => {
                 self.cast(0, &[3, 4, 5]);
-                self.order("upgrade --to 4");
+                self.order("upgrade --to 5");
             }
         }
     }
@@ -195,7 +195,7 @@ impl Scene {
             Row::Switch => has_members(status, &[3, 4, 5], 3),
             Row::Recovery => has_members(status, &[3, 4, 5], 0),
             Row::Backup => false,
-            Row::Upgrade => self.all_have_format(4),
+            Row::Upgrade => self.all_have_format(5),
         }
     }
 
@@ -206,7 +206,7 @@ impl Scene {
             Row::Remove => has_members(status, &[0, 1, 2, 3], 0),
             Row::Switch | Row::Recovery => has_members(status, &[0, 1, 2], 3),
             Row::Backup => true,
-            Row::Upgrade => self.all_have_format(3),
+            Row::Upgrade => self.all_have_format(4),
             Row::Takeover | Row::Healing | Row::Move | Row::Growth | Row::Shrink => false,
         }
     }

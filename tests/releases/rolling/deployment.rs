@@ -33,8 +33,6 @@ pub struct Deployment {
     added: Vec<Added>,
     /// The number of writes that the steps have sent.
     attempts: usize,
-    /// The format version of the release. Collections need version 2; users and zones need version 3.
-    pub first_format: u64,
     pub nodes: Cluster,
 }
 
@@ -43,7 +41,7 @@ pub fn members(set: usize) -> [usize; 3] {
     [0, 1, 2].map(|member| 3 * set + member)
 }
 
-/// Overrides the longer timeout of the fixture. Preview 2 has no such flag, and ignores the variable.
+/// Overrides the longer timeout of the fixture.
 pub fn keep_default_election_timeout(node: &mut Node) {
     node.variables.push(("EMBERKEEP_ELECTION_TIMEOUT".into(), format!("{}ms", ELECTION_TIMEOUT.as_millis())));
 }
@@ -68,13 +66,8 @@ impl Deployment {
             client
         });
         let (strings, mut collections) = (Writer::start("load", clients, &[QUORUM], 80), Load::new(PAUSE));
-        let status = nodes[0].insist("GET", "/cluster/status", b"").json();
-        let first_format = status.get("format_version").map_or(1, |version| version.as_u64().unwrap());
-        println!("the release has format version {first_format}");
-        if first_format > 1 {
-            nodes.iter().for_each(|node| collections.spawn(elements::adder(node.at, key.to_owned())));
-        }
-        let mut new = Deployment { strings, collections, added: vec![], attempts: 0, first_format, nodes };
+        nodes.iter().for_each(|node| collections.spawn(elements::adder(node.at, key.to_owned())));
+        let mut new = Deployment { strings, collections, added: vec![], attempts: 0, nodes };
         new.settle();
         new
     }
@@ -111,27 +104,22 @@ impl Deployment {
         self.settle();
     }
 
-    /// Requires a true handover, not an election after a failed one. Retries only beside a release before 0.2.0, whose leader
-    /// sometimes campaigns against its successor.
+    /// Requires a true handover, not an election after a failed one.
     pub fn hand_over(&mut self, from: usize, to: usize) {
-        wait_for("a handover", || {
-            self.transfer_to(from);
-            let [mut old, mut new] = [from, to].map(|node| self.nodes[node].client());
-            let before = old.ok("GET", "/cluster/status", &[], b"")?.json();
-            old.ok("POST", &format!("/cluster/primary?name=node{to}"), &[], b"")?;
-            let after = wait_up_to(PATIENCE, "the next term", || {
-                let status = new.json("/cluster/status");
-                let has_begun = status["term"] != before["term"] && status["primary"].is_string();
-                if has_begun { Ok(status) } else { Err(status) }
-            });
-            println!("node{from} hands over to node{to}");
-            let is_direct = before["primary"] == format!("node{from}")
-                && after["primary"] == format!("node{to}")
-                && after["term"] == before["term"].as_u64().unwrap() + 1;
-            let outcome = is_direct.then_some(()).ok_or(format!("from {before} to {after}"));
-            assert!(outcome.is_ok() || self.first_format < 3, "{outcome:?}");
-            outcome
+        self.transfer_to(from);
+        let mut new = self.nodes[to].client();
+        let before = self.nodes[from].insist("GET", "/cluster/status", b"").json();
+        self.nodes[from].insist("POST", &format!("/cluster/primary?name=node{to}"), b"");
+        let after = wait_up_to(PATIENCE, "the next term", || {
+            let status = new.json("/cluster/status");
+            let has_begun = status["term"] != before["term"] && status["primary"].is_string();
+            if has_begun { Ok(status) } else { Err(status) }
         });
+        println!("node{from} hands over to node{to}");
+        let is_direct = before["primary"] == format!("node{from}")
+            && after["primary"] == format!("node{to}")
+            && after["term"] == before["term"].as_u64().unwrap() + 1;
+        assert!(is_direct, "from {before} to {after}");
         self.settle();
     }
 

@@ -1,10 +1,7 @@
-//! Upgrades from the binary of a release, node by node, under load, with TLS and keys. No acknowledged write is lost.
-//!
-//! The baselines are 0.3.0 (format version 4), 0.2.0 (version 3), preview 3 (version 2) and preview 2 (version 1).
-//! If the release has collections, the load writes them too. Otherwise they must be refused until its last node is upgraded.
+//! Upgrades from the binary of the last release, node by node, under load, with TLS and keys. No acknowledged write is lost.
 //!
 //! ```sh
-//! EMBERKEEP_RELEASE_BINARY=path/to/emberkeep cargo test --test main releases::rolling -- --ignored --skip together
+//! EMBERKEEP_RELEASE_BINARY=path/to/emberkeep cargo test --workspace --test scenarios releases::rolling -- --ignored --skip together
 //! ```
 
 mod deployment;
@@ -13,13 +10,12 @@ mod format4;
 mod jobs;
 mod together;
 
-use std::path::Path;
+use std::{ops::Range, path::Path};
 
 use emberkeep_storage::format::FORMAT_VERSION_LATEST;
 
 use self::deployment::{Deployment, members};
 use crate::support::{
-    ReplyExt,
     process::{binary, release},
     wait::wait_for,
 };
@@ -30,11 +26,7 @@ fn a_set_upgrades_node_by_node() {
     let old = release();
     let mut live = Deployment::start(1, &old, &[]);
     upgrade_set(&mut live, 0, &old);
-    if live.first_format == 1 {
-        open_gate(&mut live, &old);
-    } else {
-        raise_format(&mut live, &old);
-    }
+    raise_format(&mut live, &old);
     // No flag has asked for a cache.
     live.expect_eviction(false);
     live.verify();
@@ -43,8 +35,23 @@ fn a_set_upgrades_node_by_node() {
 #[test]
 #[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
 fn a_cluster_of_two_sets_upgrades_node_by_node() {
+    upgrade_cluster(4);
+}
+
+#[test]
+#[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
+fn a_cluster_of_format_3_upgrades_node_by_node() {
+    upgrade_cluster(3);
+}
+
+/// The nodes keep the flag with which the release has created data of this format version.
+fn upgrade_cluster(format: u16) {
     let old = release();
-    let mut live = Deployment::start(2, &old, &["--max-memory=1GiB"]);
+    let mut live = Deployment::start(2, &old, &["--max-memory=1GiB", &format!("--format-version={format}")]);
+    expect_format(&live, 0..6, format);
+    // The other members of its set follow the first upgraded node.
+    live.restart(1, binary());
+    expect_format(&live, 0..3, 4);
     upgrade_set(&mut live, 0, &old);
     // Slots move from the upgraded set to the old one, and back.
     live.weigh_second_set(2);
@@ -54,21 +61,18 @@ fn a_cluster_of_two_sets_upgrades_node_by_node() {
         refused.contains("set 2 was not upgraded") && refused.contains("Nothing was changed"),
         "{refused}"
     );
-    if live.first_format == 1 {
-        let refused = live.nodes[0].request("POST", "/cluster/upgrade?to=2", b"").ok().unwrap_err();
-        assert!(refused.contains("set 2 was not upgraded"), "{refused}");
-        // Strings still move from a set with the new format to an old one.
-        live.weigh_second_set(2);
-    }
     upgrade_set(&mut live, 1, &old);
+    expect_format(&live, 0..6, 4);
     live.nodes[0].insist("POST", "/cluster/upgrade", b"");
-    for node in 0..live.nodes.len() {
-        live.wait_for_status(node, "the newest format", |status| {
-            status["format_version"] == FORMAT_VERSION_LATEST
-        });
-    }
+    expect_format(&live, 0..6, FORMAT_VERSION_LATEST);
     live.expect_eviction(true);
     live.verify();
+}
+
+fn expect_format(live: &Deployment, nodes: Range<usize>, version: u16) {
+    for node in nodes {
+        live.wait_for_status(node, "the format version", |status| status["format_version"] == version);
+    }
 }
 
 fn upgrade_set(live: &mut Deployment, set: usize, old: &Path) {
@@ -120,36 +124,4 @@ fn raise_format(live: &mut Deployment, old: &Path) {
     joiner.spawn();
     joiner.says(&format!("has format version {FORMAT_VERSION_LATEST}"));
     live.expect_refusal(c, old, binary());
-}
-
-/// Begins with a set whose nodes all run this version, and have taken no collection.
-fn open_gate(live: &mut Deployment, old: &Path) {
-    let [a, _, c] = members(0);
-    live.restart(c, old);
-    live.transfer_to(a);
-    wait_for("the refusal", || {
-        let reply = live.nodes[a].say("HSET hash field value");
-        assert!(reply.starts_with('-'), "{reply}");
-        reply.contains("node2 runs an earlier release").then_some(()).ok_or(reply)
-    });
-    // Partial writes of a long string keep the old format: the release follows them, and starts with them.
-    for line in ["SETBIT bits 1000000 1", "SETBIT bits 7 1", "SETBIT bits 500000 1"] {
-        assert_eq!(live.nodes[a].say(line), ":0");
-    }
-    live.restart(a, old);
-    for node in [a, c] {
-        live.transfer_to(node);
-        assert_eq!(live.nodes[node].say("BITCOUNT bits"), ":3");
-    }
-
-    live.restart(a, binary());
-    live.restart(c, binary());
-    live.transfer_to(a);
-    wait_for("the first collection", || {
-        let reply = live.nodes[a].say("HSET hash field value");
-        reply.starts_with(':').then_some(()).ok_or(reply)
-    });
-    live.expect_refusal(c, old, binary());
-    live.transfer_to(c);
-    assert_eq!(live.nodes[c].say("HLEN hash"), ":1");
 }

@@ -1,7 +1,7 @@
 //! The sources of a read replica: the nodes that can go on taking writes when the node that it follows is down.
 //!
-//! They are the members of that node's replica set, or in a chain all nodes before it. A promotion asks them first. From format
-//! version 4 the file `ROLE` keeps them beside the [`Decision`]; with older data a restart forgets them.
+//! They are the members of that node's replica set, or in a chain all nodes before it. A promotion asks them first. The
+//! file `ROLE` keeps them beside the [`Decision`].
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use emberkeep_storage::vfs::Vfs;
 use serde::{Deserialize, Serialize};
 
 use super::{Decision, REPLICAS_MAX, Topology, is_same, load, save};
-use crate::node::{configuration::upgrade::FORMAT_OPERATIONS, error::Result};
+use crate::node::error::Result;
 
 /// The nodes that a read replica asks before a promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(crate) struct Successor {
     pub term: u64,
 }
 
-/// The part of the file that format version 4 adds.
+/// The part of the file that older data lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredSources {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -159,7 +159,7 @@ impl Topology {
         let mut known = self.sources.lock().clone();
         change(&mut known);
         *self.sources.lock() = known.clone();
-        if self.storage.engine.format_version() < FORMAT_OPERATIONS || self.storage.is_memory_only() {
+        if self.storage.is_memory_only() {
             return Ok(());
         }
         // The length of the file is limited.

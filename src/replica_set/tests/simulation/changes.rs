@@ -13,7 +13,7 @@ use super::{
     on_settled_set, run_with, seeds,
 };
 use crate::{
-    node::{error::Result, joins::IS_MEMBER, operations::UNDO_AFTER, role, upgrade::FORMAT_OPERATIONS},
+    node::{error::Result, operations::UNDO_AFTER, role},
     replica_set::{driver::Start, membership::bootstrap::Hello},
 };
 
@@ -53,11 +53,6 @@ impl Set {
         self.members.push(Member::new(at, Start { hello, me, founds: None }));
         self.start(at).unwrap();
         at
-    }
-
-    fn upgrade(&self) {
-        let primary = self.network.leaders().remove(0);
-        self.network.courier.block_on(primary.node.config().upgrade_format_to(FORMAT_OPERATIONS)).unwrap();
     }
 
     fn ask(&self, change: Change, old: usize, new: usize) -> JoinHandle<Result<()>> {
@@ -157,48 +152,14 @@ impl Set {
         // A removal can be a single entry, which is lost if only the primary has it.
         let is_shared = change != Remove || self.stage(witness).2 != before && fault != Blackout;
         let has_swapped = voters != before && is_shared;
-        let is_stored = self.network.leaders()[0].node.config().stores_joins();
-        let must_finish = !is_stored || is_listed || has_swapped || !is_settled;
+        let must_finish = is_listed || has_swapped || !is_settled;
         asked.abort();
         self.strike(fault, [primary, old, new])?;
-        if !is_stored {
-            self.repeat(change, (old, new), &after)?;
-        }
         let found = self.until_at_rest()?;
         assert!(found == after || found == before && !must_finish, "{before:?} became {found:?}");
         self.left = (0..=new).filter(|at| !found.contains(&id(*at))).collect();
         self.left.clone().into_iter().for_each(|at| self.end_member(at, &Death::Killed));
         Ok(())
-    }
-
-    /// Does what the tool does after a failover.
-    fn repeat(
-        &mut self,
-        change: Change,
-        (old, new): (usize, usize),
-        after: &BTreeSet<u64>,
-    ) -> Result<(), String> {
-        if !self.network.wires().running.contains_key(&new) {
-            self.start(new)?;
-        }
-        self.until(SETTLE_MAX, "the repeated command does not finish the change", |set| {
-            match set.leader() {
-                Some(primary) if primary == old => set.hand_over(),
-                Some(_) => {
-                    let reply = set.reply(set.ask(change, old, new));
-                    tracing::info!("the command is repeated: {reply:?}");
-                    // A primary lets a member replace another one only if that leaves an odd number of voters.
-                    if after.len().is_multiple_of(2) && reply.is_err_and(|why| why.contains(IS_MEMBER)) {
-                        tracing::info!(
-                            "the old member is removed: {:?}",
-                            set.reply(set.ask(Remove, old, new))
-                        );
-                    }
-                }
-                None => {}
-            }
-            set.at_rest().as_ref() == Some(after)
-        })
     }
 
     /// Begins a change whose newcomer hears nothing once it is listed. Returns the command, the old member and the new one.
@@ -224,11 +185,10 @@ impl Set {
 }
 
 /// Any [`CASES`] consecutive seeds cover all cases, and a few already vary all three parts.
-fn run_case(seed: u64, prepare: fn(&Set)) -> Result<String, String> {
+fn run_case(seed: u64) -> Result<String, String> {
     let case = (seed * 77 % CASES) as usize;
     let (step, rest) = (case % STEPS, case / STEPS);
     run_with(seed, None, id, |set| {
-        prepare(set);
         set.interrupt(CHANGES[rest / FAULTS.len()], FAULTS[rest % FAULTS.len()], step)
     })
 }
@@ -236,21 +196,12 @@ fn run_case(seed: u64, prepare: fn(&Set)) -> Result<String, String> {
 #[test]
 #[ignore = "many seeds: .ci/run sets"]
 fn a_change_of_members_ends_by_itself_after_sampled_faults_at_its_steps() {
-    seeds::check(seeds::of_cases(2, CASES), |seed| run_case(seed, Set::upgrade));
-}
-
-#[test]
-#[ignore = "many seeds: .ci/run sets"]
-fn before_format_4_a_repeated_command_finishes_its_change_after_sampled_faults_at_its_steps() {
-    seeds::check(seeds::of_cases(4, CASES), |seed| {
-        run_case(seed, |set| assert!(!set.network.leaders()[0].node.config().stores_joins()))
-    });
+    seeds::check(seeds::of_cases(2, CASES), run_case);
 }
 
 #[test]
 fn a_member_that_becomes_the_primary_while_it_is_replaced_hands_over_and_leaves() {
     on_settled_set(6, |mut set| {
-        set.upgrade();
         let (asked, old, _) = set.begin_stuck(Replace);
         set.network.courier.block_on(set.network.leaders()[0].handlers.transfer(old.to_string())).unwrap();
         assert!(set.reply(asked).unwrap_err().contains("repeat the request"));
@@ -316,7 +267,6 @@ fn adding_a_member_fails_when_it_is_removed_meanwhile() {
 #[test]
 fn a_member_that_returns_during_a_takeover_stays_and_the_next_primary_knows_the_spare() {
     on_settled_set(10, |mut set| {
-        set.upgrade();
         let (asked, old, new) = set.begin_stuck(TakeOver);
         thread::sleep(Duration::from_secs(1));
         set.start(old).unwrap();

@@ -30,7 +30,7 @@ use super::{
     zones::recovery,
 };
 use crate::{
-    node::{Node, Opening, error::Error, replication::Names, upgrade::FORMAT_ZONES},
+    node::{Node, Opening, error::Error, replication::Names},
     replica_set::{
         driver::{Driver, Options, Start},
         membership::{healing::open_checked, identity::is_memory_only},
@@ -119,7 +119,6 @@ impl Member {
         node.set_names(Names { http: self.start.me.http.clone(), resp: None });
         if let Some(zone) = network.zones.get(self.at) {
             node.greeting().set_zone(zone);
-            node.engine().upgrade_format_to(FORMAT_ZONES).map_err(|e| e.to_string())?;
             recovery::settle(self, &node, network)?;
         }
         if network.allows_one {

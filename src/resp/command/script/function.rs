@@ -135,9 +135,6 @@ async fn restore(shared: &Shared, args: Args<'_>) -> Done {
 }
 
 async fn store(shared: &Shared, libraries: Vec<Library>, conflict: Conflict) -> Done {
-    if !libraries.is_empty() {
-        shared.node.config().upgrade_format().await?;
-    }
     Ok(shared.node.config().change_functions(|all| add(all, libraries, conflict)).await?)
 }
 

@@ -92,7 +92,6 @@ impl Connection {
         match fail {
             Fail::NoRoom(bytes) => self.wait_for_room(bytes).await,
             Fail::Throttled(bytes) => Box::pin(self.wait_for_turn(bytes)).await?,
-            Fail::NeedsUpgrade => self.upgrade().await,
             Fail::AwaitsUsers => Box::pin(self.wait_for_users()).await?,
             Fail::Connecting => self.wait_for_other_nodes().await,
             Fail::Paused => Box::pin(self.wait_for_unpause()).await?,
@@ -134,14 +133,6 @@ impl Connection {
         }
         self.session.has_turn = true;
         self.check_lease().await
-    }
-
-    /// Upgrades the format for the current command, or refuses the command.
-    async fn upgrade(&mut self) {
-        // Boxed: otherwise the future of every connection has the size of this one.
-        if let Err(error) = Box::pin(self.shared.node.config().upgrade_format()).await {
-            self.refuse_next(error.into());
-        }
     }
 
     /// Waits until the current command can run again, or refuses it if that takes too long.

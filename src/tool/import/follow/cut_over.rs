@@ -63,7 +63,6 @@ pub(super) fn cut_over(
     if !sets.are(ImportState::Running) {
         return Err(Trouble::fatal("the target is not in import mode: begin with --follow"));
     }
-    sets.require_attempts()?;
     let (verified, mut progress) = (sets.note::<Verified>(verify::NOTE), Progress::default());
     let mut noted = Noted::in_target(sets);
     if verified.as_ref().is_some_and(|verified| verified.has_differences) {

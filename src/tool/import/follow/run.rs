@@ -35,7 +35,6 @@ pub(super) fn follow(
     sets: &mut Sets,
     recopies: bool,
 ) -> Result<(String, bool), Trouble> {
-    sets.require_attempts()?;
     check(source, sets)?;
     name_missing(source, sets)?;
     users::name_locked_out(source, sets)?;

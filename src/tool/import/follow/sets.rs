@@ -199,19 +199,6 @@ impl Sets {
         })
     }
 
-    /// Refuses release 0.2.0, which knows neither stops nor the attempts of a cut-over. Only its help text shows that.
-    pub fn require_attempts(&mut self) -> Result<(), Trouble> {
-        self.retrying(|sets| {
-            sets.all.iter_mut().try_for_each(|set| match set.call(&[b"IMPORT", b"HELP"])? {
-                help if help.to_string().contains("RESUME") => Ok(()),
-                _ => Err(Trouble::fatal(format!(
-                    "{} runs an earlier release than this tool: upgrade it",
-                    set.connection.name
-                ))),
-            })
-        })
-    }
-
     pub fn are(&self, state: ImportState) -> bool {
         self.all.iter().all(|set| set.is(state))
     }

@@ -6,17 +6,14 @@
 //! Nothing here is shared or logged, so a crash leaves no trace of it.
 
 use crate::{
-    compress::{self, MIN_GAIN_BEFORE_VERSION_4, MIN_GAIN_DEFAULT, Packed},
+    compress::{self, Packed},
     engine::{
         core::{Core, Engine},
         ops::ack::Commit,
         value::{Condition, Expiry, PutOutcome, Write},
     },
     error::{Error, Result},
-    format::{
-        FORMAT_VERSION_GAIN,
-        op::{Key, Put},
-    },
+    format::op::{Key, Put},
     index::blob::Blob,
     limits::CONTENT_TYPE_LEN_MAX,
     settings::Level,
@@ -72,26 +69,17 @@ impl Engine {
     /// The percentage by which a new value must shrink to be stored compressed. See
     /// [`OpenOptions::compress_min_gain`](crate::OpenOptions::compress_min_gain).
     pub fn compress_min_gain(&self) -> u8 {
-        self.core.min_gain()
+        self.core.min_gain
     }
 }
 
 impl Core {
-    fn min_gain(&self) -> u8 {
-        let is_old = self.format_version() < FORMAT_VERSION_GAIN;
-        self.min_gain.unwrap_or(if is_old { MIN_GAIN_BEFORE_VERSION_4 } else { MIN_GAIN_DEFAULT })
-    }
-
     /// Creates the blob of a put.
     #[inline]
     pub(crate) fn prepare(&self, key: Key<'_>, write: &Write<'_>) -> Result<Blob> {
         self.check_write(key, write)?;
-        let Packed { stored, encoding } = compress::pack_counted(
-            &self.settings,
-            || self.min_gain(),
-            &self.counters.compression,
-            write.value,
-        );
+        let Packed { stored, encoding } =
+            compress::pack_counted(&self.settings, self.min_gain, &self.counters.compression, write.value);
         Ok(Blob::new(&Put {
             key,
             type_tag: 0,

@@ -207,8 +207,7 @@ impl Core {
                 if self.index.budget().lacks(need) {
                     // Checks its whole size, because the entry that it replaces may be evicted for it.
                     self.check_fits(self.need_of(&stripe, blob, *deadline, None))?;
-                    let may_be_hopeless =
-                        need.bytes >= LARGE_NEED && (self.is_upgraded() || stripe.protected() > 0);
+                    let may_be_hopeless = need.bytes >= LARGE_NEED;
                     if may_be_hopeless
                         || !self.can_evict(&permit, frame_max)
                         || !self.evict_here(&mut stripe, &mut permit, need, now, &mut freed)

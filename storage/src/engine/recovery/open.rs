@@ -5,7 +5,8 @@
 //! 2. Copy a torn tail to `lost/`, rewrite the last segment: the next start repeats it.
 //! 3. A primary begins its run (`engine::replication::role`).
 //!
-//! After a clean stop step 2 changes nothing, so a replica leaves the directory as it was.
+//! After a clean stop step 2 changes nothing, so a replica leaves the directory as it was, unless its format version is
+//! too old (`engine::upgrade`).
 //!
 //! A directory of early version 1 is migrated before its snapshot is loaded (`engine::recovery::migrate`). An interrupted copy is
 //! completed at that point too (`engine::replication::copied_log`).
@@ -18,6 +19,7 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::{
     clock::{Timeline, UnixMillis},
+    compress::MIN_GAIN_DEFAULT,
     engine::{
         config::ConfigCell,
         core::{Background, Components, Core, Role},
@@ -40,7 +42,7 @@ use crate::{
             self, EXPORT_DIR, LOCK, LOST_AND_FOUND, LOST_DIR, MANIFESTS, ROLE_FILE, SET_DIR, SNAP_DIR, TMP,
             WAL_DIR,
         },
-        manifest::{Manifest, SnapshotMeta},
+        manifest::{Manifest, SnapshotMeta, version_bits},
         payload::Limit,
     },
     halt::Halt,
@@ -74,6 +76,8 @@ pub(crate) struct Purpose {
     pub is_archive: bool,
     /// It is in a replica set, whose memory limit may be above that of the settings.
     pub is_member: bool,
+    /// The format version of a new directory.
+    pub new_format: u16,
 }
 
 /// Returns the settings and the scope of eviction for a configuration of the data set.
@@ -94,7 +98,7 @@ pub(crate) fn open(
     limits_of: LimitsOf<'_>,
     progress: &dyn Fn(Progress),
 ) -> Result<(Core, Lsn)> {
-    let Purpose { role, of, is_archive, is_member } = purpose;
+    let Purpose { role, is_archive, is_member, .. } = purpose;
     settings.validate()?;
     check_policy(settings.eviction, components.policy.is_some())?;
     let Components { vfs, clock, seed, background, policy } = components;
@@ -102,7 +106,7 @@ pub(crate) fn open(
     let begun = clock.monotonic();
     let data_dir = &settings.data_dir.clone();
     let lock = lock_directory(&*vfs, data_dir)?;
-    let (mut store, created, mut warnings) = load_or_create(&vfs, data_dir, of, &mut random)?;
+    let (mut store, created, mut warnings) = load_or_create(&vfs, data_dir, purpose, &mut random)?;
     if is_archive {
         // Early version 1 had no archives: this is a server's directory, and a tool must not migrate it.
         store.refuse_unmigrated()?;
@@ -221,7 +225,7 @@ pub(crate) fn open(
         hits: Hits::default(),
         predictor: Default::default(),
         inflated: Default::default(),
-        min_gain: None,
+        min_gain: MIN_GAIN_DEFAULT,
         consumer_keys: Default::default(),
         disk: Default::default(),
         removals: Removals::default(),
@@ -306,7 +310,7 @@ fn hash_key(manifest: &Manifest) -> [u8; 16] {
 fn load_or_create(
     vfs: &Arc<dyn Vfs>,
     data_dir: &Path,
-    of: Option<DataSet>,
+    Purpose { of, new_format, .. }: Purpose,
     random: &mut Random,
 ) -> Result<(ManifestStore, bool, Vec<String>)> {
     if let Some((store, wrong)) = ManifestStore::load_any(vfs, data_dir)? {
@@ -322,8 +326,15 @@ fn load_or_create(
     make_directories(&**vfs, data_dir)?;
     let is_copy = of.is_some();
     let DataSet { id, salt } = of.unwrap_or_else(|| DataSet::new(random));
-    let manifest =
-        Manifest { dataset_id: id, node_id: random.next_id(), salt, is_copy, ..Manifest::default() };
+    let features = version_bits(new_format);
+    let manifest = Manifest {
+        dataset_id: id,
+        node_id: random.next_id(),
+        salt,
+        is_copy,
+        features,
+        ..Manifest::default()
+    };
     Ok((ManifestStore::create(vfs, data_dir, manifest)?, true, Vec::new()))
 }
 

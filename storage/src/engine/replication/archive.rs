@@ -25,6 +25,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     format::{
+        FORMAT_VERSION,
         checksum::crc32,
         file_name::{self, SNAP_DIR, SNAPSHOT_META, WAL_DIR},
         manifest::SnapshotMeta,
@@ -77,7 +78,13 @@ impl Archive {
             scrub_bytes_per_sec: 0,
             ..Settings::new(data_dir)
         };
-        let purpose = Purpose { role: Role::Replica, of, is_archive: true, is_member: false };
+        let purpose = Purpose {
+            role: Role::Replica,
+            of,
+            is_archive: true,
+            is_member: false,
+            new_format: FORMAT_VERSION,
+        };
         OpenOptions::default().copy(settings, components, purpose, &|_| {}).map(Archive)
     }
 

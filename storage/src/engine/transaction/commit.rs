@@ -83,7 +83,7 @@ struct Plan {
     residency: (Residency, Residency),
     adds: bool,
     removes: bool,
-    needs_version_2: bool,
+    has_collections_or_edits: bool,
 }
 
 impl Plan {
@@ -131,7 +131,7 @@ impl Plan {
                 self.items += i64::from(state.before.is_none());
                 self.residency.1 = self.residency.1 + budget.residency_of(blob);
                 self.adds |= state.written == Written::Whole;
-                self.needs_version_2 |= blob.type_tag() != 0;
+                self.has_collections_or_edits |= blob.type_tag() != 0;
             }
             Change::Edit(edit, _) => {
                 let value = state.value.as_ref().expect("it is edited");
@@ -190,7 +190,7 @@ impl Plan {
                 Step::Patch { offset, bytes } => (self.adds, len) = (true, len.max(offset + bytes.len())),
             }
         }
-        self.needs_version_2 = true;
+        self.has_collections_or_edits = true;
         // The end of the payload serves as a buffer.
         let end = self.payload.len();
         Edit { base, len: data_type.is_none().then_some(len), steps: &[] }.encode(self.payload.ready());
@@ -252,9 +252,6 @@ impl Transaction<'_> {
             return Err(refusal.into());
         }
         let (core, mut plan) = (self.core, Plan::default());
-        if !core.is_upgraded() {
-            self.compress_patched()?;
-        }
         let budget = core.index.budget();
         // A consumer that frees more than it adds must succeed even when the reserve is used up.
         let is_exact = self.consumes
@@ -336,8 +333,7 @@ impl Transaction<'_> {
             let locked = plan.changes.first().map_or(0, |(place, _)| self.overlay.states[*place].stripe);
             import_refusal(self.locks.stripe(locked))?;
         }
-        if plan.needs_version_2 {
-            core.check_upgraded()?;
+        if plan.has_collections_or_edits {
             // A decoder takes no longer value.
             core.check_len("collection", bytes, VALUE_LEN_MAX)?;
         }

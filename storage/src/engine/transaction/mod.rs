@@ -72,7 +72,7 @@ pub enum Aborted<E> {
     Work(E),
     /// There is no room for this many bytes at the moment: wait with [`Engine::ready`], and repeat it.
     NoRoom(usize),
-    /// As [`Engine::put`]; also `NeedsUpgrade`, and `TooLarge` if it writes more than four times the longest value or its keys
+    /// As [`Engine::put`]; also `TooLarge` if it writes more than four times the longest value or its keys
     /// take more than 256 MiB.
     Refused(Error),
 }
@@ -154,7 +154,6 @@ impl Engine {
     ///
     /// let dir = tempfile::tempdir()?;
     /// let engine = Engine::open(Settings::new(dir.path().join("data")), Components::os()?)?;
-    /// engine.upgrade_format()?;
     ///
     /// let mut barrier = AckBarrier::default();
     /// let len = engine.transact(&mut barrier, |tx| {

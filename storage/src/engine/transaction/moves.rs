@@ -10,7 +10,6 @@ use super::Transaction;
 use crate::{
     collection::Collection,
     format::{
-        FORMAT_VERSION_MOVES,
         collection::{DataType, Edit, Element, Items, Packed, Step, Tag},
         op::{Key, Op, Put},
         reader::Reader,
@@ -32,7 +31,7 @@ impl Transaction<'_> {
         places: impl Iterator<Item = usize> + Clone,
     ) {
         // The list may be flushed, and replay would then not find it.
-        if self.core.format_version() < FORMAT_VERSION_MOVES || !self.flushes.is_empty() {
+        if !self.flushes.is_empty() {
             return;
         }
         let now = self.now();

@@ -1,11 +1,7 @@
-//! Gives a value another key. From format version 3 on, the log names the old key of a long value instead of holding the value.
+//! Gives a value another key. The log names the old key of a long value instead of holding the value.
 
 use super::{Transaction, overlay::Written};
-use crate::{
-    engine::value::PATCHED_LEN_MIN,
-    error::{Error, ErrorKind},
-    format::{FORMAT_VERSION_RENAMES, op::Key},
-};
+use crate::{engine::value::PATCHED_LEN_MIN, format::op::Key};
 
 impl Transaction<'_> {
     /// Moves the value and the deadline of a key to another one, whatever that held. Returns whether the first key existed.
@@ -13,7 +9,7 @@ impl Transaction<'_> {
         if self.quota.check(self.core.check_key(to)).is_none() {
             return self.deadline(from).is_some();
         }
-        let (old_place, new_place, room) = (self.place(from), self.place(to), self.room());
+        let (old_place, new_place) = (self.place(from), self.place(to));
         // A stub stays under its key, by whose hash compaction finds it.
         self.require_value(old_place);
         let old = &mut self.overlay.states[old_place];
@@ -22,20 +18,13 @@ impl Transaction<'_> {
             return true;
         }
         let is_long = old.written != Written::Whole && value.raw_len() >= PATCHED_LEN_MIN;
-        let source = (is_long && self.core.format_version() >= FORMAT_VERSION_RENAMES)
-            .then(|| old.source.unwrap_or(old_place));
+        let source = is_long.then(|| old.source.unwrap_or(old_place));
         // The steps that have built a whole value in this transaction are counted already.
         let len = match source {
             Some(_) => from.bytes.len(),
             None if old.written == Written::Whole => old.quota_bytes.min(value.logged_len()),
             None => value.logged_len(),
         };
-        if source.is_none() && is_long && len > room {
-            let what = format!(
-                "renaming a key of this size needs format version 3: run `emberkeep cluster upgrade --to 3`, bytes={len} max={room}"
-            );
-            self.quota.refusal.get_or_insert(Error::new(ErrorKind::TooLarge, what));
-        }
         let (expiry, edits) =
             (old.deadline.into(), (std::mem::take(&mut old.steps), old.applied, old.patched_len));
         self.delete(from);

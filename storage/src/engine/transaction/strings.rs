@@ -76,7 +76,7 @@ impl Transaction<'_> {
     }
 
     /// Replaces bytes of a string at each of these offsets, and extends it with zeros if necessary. It keeps its deadline and its
-    /// media type. From format version 2 on it stays uncompressed, and the log gets only these bytes of a long string.
+    /// media type. It stays uncompressed, and the log gets only these bytes of a long string.
     ///
     /// # Errors
     /// `WrongType`; as [`Entry::value`].
@@ -95,7 +95,7 @@ impl Transaction<'_> {
         self.require_value(place);
         let state = &self.overlay.states[place];
         let is_raw = state.value.as_ref().is_some_and(|old| old.encoding().is_none());
-        if !is_raw || state.written != Written::Whole && (len < PATCHED_LEN_MIN || !self.core.is_upgraded()) {
+        if !is_raw || state.written != Written::Whole && len < PATCHED_LEN_MIN {
             self.rewrite_uncompressed(key, place)?;
         }
         let state = &mut self.overlay.states[place];
@@ -120,24 +120,6 @@ impl Transaction<'_> {
             key,
             &Write { content_type, expiry, ..Write::new(value.as_deref().unwrap_or_default()) },
         );
-        Ok(())
-    }
-
-    /// Compresses the long strings that were patched, for format version 1, which logs them whole each time.
-    pub(super) fn compress_patched(&mut self) -> Result<()> {
-        static HINT: std::sync::Once = std::sync::Once::new();
-        for place in 0..self.overlay.states.len() {
-            if self.overlay.states[place].patched_len >= PATCHED_LEN_MIN
-                && let Some(entry) = self.entry(place)
-            {
-                HINT.call_once(|| tracing::warn!("in format version 1, each small change of a long string rewrites all of it: run `emberkeep cluster upgrade`"));
-                let blob = self.core.prepare(
-                    entry.key(),
-                    &Write { content_type: entry.content_type(), ..Write::new(&entry.stored()) },
-                )?;
-                self.overlay.states[place].replace(Some(blob), entry.deadline());
-            }
-        }
         Ok(())
     }
 }

@@ -49,7 +49,7 @@ impl Engine {
     ///
     /// # Errors
     /// `Invalid` if it is damaged; `Conflict` if this data set serves one of the keys, or has evicted one that the piece edits;
-    /// `NeedsUpgrade`; else as [`put`](Self::put). A part may have been applied.
+    /// else as [`put`](Self::put). A part may have been applied.
     pub fn take_in(&self, entries: &[u8]) -> Result<Commit<()>> {
         let moment = self.moment();
         self.take_in_with(entries, |deadline| moment.to_engine(deadline))
@@ -190,9 +190,6 @@ impl Core {
             Tag::Edit(None) => Edit::of(None, put.value).len.unwrap_or(0),
             Tag::Whole(_) | Tag::Part(_) | Tag::Edit(Some(_)) => 0,
         };
-        if put.type_tag != 0 {
-            self.check_upgraded()?;
-        }
         self.check_len("value of another data set", len, self.max_value_bytes())
     }
 
