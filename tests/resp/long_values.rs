@@ -96,7 +96,7 @@ fn mget_sees_all_of_an_mset_or_nothing_and_never_an_older_one() {
 }
 
 #[test]
-fn the_minimum_gain_rises_with_format_4_after_a_warning_unless_the_flag_sets_it() {
+fn the_minimum_gain_is_30_percent_unless_the_flag_sets_it() {
     let base64 = Vec::from_iter(noise(1, 100_000).iter().map(|byte| b'0' + byte % 64));
     let stored_as = |server: &Node| {
         let mut client = server.connect();
