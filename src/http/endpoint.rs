@@ -54,7 +54,7 @@ pub(super) struct Route {
     pub path: &'static str,
     pub policy: Policy,
     pub handler: Handler,
-    /// Names in `openapi.json`: of parameters, of the body if there is one, and of the replies that are no errors.
+    /// Names in `openapi`: of parameters, of the body if there is one, and of the replies that are no errors.
     pub parameters: &'static [&'static str],
     pub body: &'static str,
     pub replies: &'static [(u16, &'static str)],

@@ -7,8 +7,8 @@ use axum::{extract::Request as HttpRequest, http::Method, response::Response};
 
 use super::{
     admin::{
-        api_keys, cluster, config, durability, exports, history, hot_keys, metrics, probes, replica_set,
-        replication, snapshots, stats, status, zone_routes,
+        api_keys, cluster, config, counters, durability, exports, history, hot_keys, metrics, probes,
+        replica_set, replication, snapshots, stats, status, zone_routes,
     },
     api::{batch, compat, explain, listing, updates, values, watch},
     endpoint::{Group, Policy, Route, Subject, Timeout, write_handler},
@@ -94,7 +94,7 @@ routes! {
     GET "/health", Report Here Anyone Compat Request status::health, [] [] [200 Health 503 Health], get_health "Returns the verdict on the cluster and the checks of this node, with 503 if a check fails." "curl localhost:8080/health";
     GET "/livez", Report Here Anyone Problem Request probes::livez, [] [] [200 Text], check_liveness "Returns 200 while the process is alive." "curl localhost:8080/livez";
     GET "/readyz", Report Here Anyone Problem Request probes::readyz, [verbose] [] [200 Text 503 Unready], check_readiness "Returns 503 while this node loads data, shuts down, has a stopped log or is cut off from its set. `?verbose` lists the reasons." "curl localhost:8080/readyz?verbose";
-    GET "/stats", Report Here Reader Compat Request status::stats, [] [] [200 FlatStats], get_flat_stats "Returns the counters in one list." "curl localhost:8080/stats";
+    GET "/stats", Report Here Reader Compat Request counters::get, [] [] [200 FlatStats], get_flat_stats "Returns the counters in one list." "curl localhost:8080/stats";
     GET "/v1/stats", Report Here Reader Problem Request stats::stats, [] [] [200 Stats], get_stats "Returns the counters in groups, and the use of memory." "curl localhost:8080/v1/stats";
     GET "/metrics", Report Here Reader Compat Request metrics::text, [] [] [200 Text], get_prometheus_metrics "Returns all metrics for Prometheus." "curl localhost:8080/metrics";
     GET "/metrics/json", Report Here Reader Compat Request metrics::json, [] [] [200 Metrics], get_metrics "Returns all metrics as JSON, with quantiles." "curl localhost:8080/metrics/json";

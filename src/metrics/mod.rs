@@ -10,6 +10,7 @@ mod list;
 mod render;
 mod sample;
 
+pub(crate) use self::render::Histogram;
 pub use self::{
     list::METRICS,
     render::{TEXT_TYPE, info, json, text},

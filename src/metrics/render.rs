@@ -2,6 +2,8 @@
 
 use std::fmt::{Display, Write};
 
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::{Map, json};
 
 use super::{
@@ -13,9 +15,6 @@ use crate::node::{Node, traffic::Distribution};
 /// The content type of [`text`]: version 0.0.4 of the format, which every Prometheus reads.
 pub const TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const NANOS: f64 = 1e9;
-/// The quantiles that JSON and `INFO` show in place of the buckets of a histogram.
-const QUANTILES: [(&str, f64); 5] =
-    [("p50", 0.5), ("p90", 0.9), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
 
 /// The metrics that currently have values.
 fn samples(node: &Node) -> impl Iterator<Item = (&'static Metric, Samples)> {
@@ -113,15 +112,29 @@ fn value_json(value: &Value) -> serde_json::Value {
     }
 }
 
-/// A quantile is the upper bound of its bucket; null if there is none.
+/// A summary of a histogram. A quantile is the upper bound of its bucket, or null if there is none.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Histogram {
+    count: u64,
+    sum: f64,
+    p50: Option<f64>,
+    p90: Option<f64>,
+    p95: Option<f64>,
+    p99: Option<f64>,
+    p999: Option<f64>,
+}
+
 fn summary(values: &Distribution, unit: f64) -> serde_json::Value {
-    let mut fields = Map::new();
-    fields.insert("count".to_owned(), json!(values.count()));
-    fields.insert("sum".to_owned(), json!(values.sum as f64 / unit));
-    for (name, part) in QUANTILES {
-        fields.insert(name.to_owned(), json!(values.quantile(part).map(|bound| bound as f64 / unit)));
-    }
-    fields.into()
+    let quantile = |part| values.quantile(part).map(|bound| bound as f64 / unit);
+    json!(Histogram {
+        count: values.count(),
+        sum: values.sum as f64 / unit,
+        p50: quantile(0.5),
+        p90: quantile(0.9),
+        p95: quantile(0.95),
+        p99: quantile(0.99),
+        p999: quantile(0.999),
+    })
 }
 
 /// All metrics as lines of `INFO`: `name:value`, or `name:count=…,sum=…,p50=…` for a histogram.

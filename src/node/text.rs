@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use percent_encoding::percent_decode_str;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 /// Bytes as base64url without padding.
 pub fn encode64(bytes: &[u8]) -> String {
@@ -24,6 +25,23 @@ pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
         |rest: &str| rest.as_bytes().get(..2).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
     // The library leaves a broken escape as it is, which would name another key.
     text.split('%').skip(1).all(is_escape).then(|| Cow::from(percent_decode_str(text)).into_owned())
+}
+
+/// The schema of the fields whose name ends in `64`.
+pub(crate) enum Base64 {}
+
+impl JsonSchema for Base64 {
+    fn schema_name() -> Cow<'static, str> {
+        "Base64".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": "string",
+            "pattern": "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$",
+            "description": "base64url without padding.",
+        })
+    }
 }
 
 /// The form of bytes in JSON.

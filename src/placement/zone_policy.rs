@@ -5,6 +5,7 @@ use std::{
     fmt,
 };
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// With two voters, neither could continue without the other.
@@ -24,7 +25,7 @@ pub(crate) fn parse_zone(name: &str) -> Result<String, String> {
 }
 
 /// The operator's setting for all sets of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ZonePolicy {
     /// Raised by every command, also by a repeated one.

@@ -1,30 +1,38 @@
 //! The replies under `/cluster`: the status of a replica set, its cluster and its zones, and the report of a recovery.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::node::{AnyVerdict, Lag};
 use crate::{
-    node::operations::Operation,
+    node::{operations::Operation, verdict::Verdict},
     placement::{Slots, zone_policy::ZonePolicy},
 };
 
 /// The reply to `GET /cluster/status`. A member relays `set` from its primary, which may run another release, so the server
 /// keeps that part as JSON.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "ClusterStatus", bound = "S: JsonSchema + Default")]
+#[schemars(description = "The replica set and the cluster, as this node knows them.")]
 pub(crate) struct Status<S = SetStatus> {
     #[serde(flatten)]
     pub set: S,
     #[serde(rename = "self")]
     pub own_name: String,
     pub replica_set: bool,
+    #[schemars(with = "Verdict")]
     pub verdict: Option<AnyVerdict>,
     /// The operations. `None` from release 0.2.0, which lists none.
+    #[schemars(with = "Vec<Operation>", description = "The running operations.")]
     pub operations: Option<Vec<Operation>>,
+    #[schemars(with = "u16")]
     pub format_version: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Cluster")]
     pub cluster: Option<Cluster>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Zones")]
     pub zones: Option<Zones>,
     pub autoscale: Option<Autoscale>,
     pub spares: Vec<String>,
@@ -41,8 +49,9 @@ impl Status {
 }
 
 /// The replica set of the node that answers.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(extend("required" = []))]
 pub(crate) struct SetStatus {
     pub primary: Option<String>,
     pub term: Option<u64>,
@@ -53,8 +62,9 @@ pub(crate) struct SetStatus {
     pub problem: Option<String>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(extend("required" = ["id", "url", "role", "state"]))]
 pub(crate) struct Member {
     /// The name of the member. Its replacement may have the same name, but has another `uid`.
     pub id: String,
@@ -71,7 +81,7 @@ pub(crate) struct Member {
 }
 
 /// The cluster as the node that answers knows it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Cluster {
     pub own: u16,
@@ -81,7 +91,7 @@ pub(crate) struct Cluster {
     pub problem: Option<String>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct ListedSet {
     pub number: u16,
@@ -92,8 +102,9 @@ pub(crate) struct ListedSet {
     pub nodes: Vec<ListedNode>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "A node of a set. It has `zone`, `votes` and `lag` only if the set uses zones.")]
 pub(crate) struct ListedNode {
     pub url: String,
     pub redis: Option<String>,
@@ -107,10 +118,11 @@ pub(crate) struct ListedNode {
 }
 
 /// The role of a node in the zones of its set.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Seat {
     pub zone: Option<String>,
     pub votes: bool,
+    #[schemars(with = "Option<Lag>")]
     pub lag: Option<SeatLag>,
 }
 
@@ -121,7 +133,7 @@ pub(crate) struct SeatLag {
     pub bytes: u64,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct SlotMove {
     pub from: u16,
@@ -130,12 +142,15 @@ pub(crate) struct SlotMove {
 }
 
 /// The zone policy in a status. The replies to `POST /cluster/zones` and `/cluster/switch` have only the policy.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "The zone of the primaries, and the zones that vote.")]
+#[schemars(extend("required" = ["revision", "primary", "voting"]))]
 pub(crate) struct Zones {
     #[serde(flatten)]
     pub policy: ZonePolicy,
     /// A line for each set that does not follow the policy yet. It begins with [`Zones::label`].
+    #[schemars(description = "A line for each set that does not follow the policy yet.")]
     pub pending: Vec<String>,
 }
 
@@ -147,7 +162,7 @@ impl Zones {
 }
 
 /// The advice of the autoscaler.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Autoscale {
     pub automatic: bool,
@@ -156,9 +171,29 @@ pub(crate) struct Autoscale {
     pub reason: String,
 }
 
+/// The new weight of the set.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Weight {
+    pub set: u16,
+    pub weight: u32,
+}
+
+/// The set was removed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Forgotten {
+    pub forgotten: u16,
+}
+
+/// The format version of the data.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Upgraded {
+    pub format_version: u16,
+}
+
 /// The reply to `POST /cluster/recover`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "The last write that each set has in the zone.")]
 pub(crate) struct Recovery {
     pub recovered: bool,
     pub revision: u64,
@@ -166,7 +201,7 @@ pub(crate) struct Recovery {
 }
 
 /// The data of one set that a recovery keeps.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct SetReport {
     pub set: u16,
@@ -180,6 +215,7 @@ pub(crate) struct SetReport {
     /// The time since any of these members heard a primary.
     pub last_contact_age_ms: Option<u64>,
     /// The slots whose keys no survivor is known to have.
+    #[schemars(with = "Option<String>")]
     pub missing_slots: Option<Slots>,
     /// Why the set needs `--allow-missing`.
     pub problem: Option<String>,

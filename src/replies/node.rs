@@ -1,27 +1,35 @@
-//! The replies about one node: its health, its replication and its API keys.
+//! The replies about one node: its health, its settings, its replication and its API keys.
 
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::node::{Status, verdict::Verdict};
 
 /// The reply to `GET /health`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "The verdict and the checks.", extend("required" = ["status"]))]
 pub(crate) struct Health {
+    #[schemars(extend("enum" = ["ok", "warn", "fail", "error"]))]
     pub status: String,
+    #[schemars(with = "Verdict")]
     pub verdict: Option<AnyVerdict>,
     pub node_id: String,
     pub role: String,
     pub uptime_seconds: u64,
     pub version: String,
     /// A [`Check`] for each name, in the server's order.
+    #[schemars(with = "BTreeMap<String, Check>", description = "Each check by its name.")]
     pub checks: Option<Map<String, Value>>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Check {
+    #[schemars(extend("enum" = ["ok", "warn", "fail"]))]
     pub status: String,
     pub output: String,
 }
@@ -69,8 +77,9 @@ impl AnyVerdict {
 }
 
 /// The reply to `GET /v1/replication`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "The role, primary and replicas of this node.")]
 pub(crate) struct Replication {
     pub role: String,
     pub seq: String,
@@ -80,7 +89,7 @@ pub(crate) struct Replication {
 }
 
 /// The primary of a replica, and the state of the link to it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Primary {
     pub url: String,
@@ -90,7 +99,7 @@ pub(crate) struct Primary {
     pub heard_ms_ago: Option<u64>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Replica {
     pub url: String,
@@ -100,17 +109,36 @@ pub(crate) struct Replica {
 }
 
 /// How far a node is behind. A lag is never a difference of LSNs, which have gaps.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(extend("required" = ["bytes", "ms"]))]
 pub(crate) struct Lag {
     pub frames: u64,
     pub bytes: u64,
     pub ms: Option<u64>,
 }
 
+/// The current settings.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Config {
+    pub eviction: &'static str,
+    pub eviction_at_start: &'static str,
+    pub eviction_scope: &'static str,
+    pub never_evict: Vec<String>,
+    pub max_bytes: Option<u64>,
+    pub max_items: Option<u64>,
+    pub max_key_bytes: usize,
+    pub max_value_bytes: usize,
+    pub rate_limit: Option<u32>,
+    pub fsync: &'static str,
+    pub fsync_interval_ms: Option<u128>,
+    pub min_write_level: Option<&'static str>,
+}
+
 /// The reply to `POST /v1/promote`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "This node is now the primary.")]
 pub(crate) struct Promotion {
     pub role: String,
     pub position: Option<String>,
@@ -119,26 +147,29 @@ pub(crate) struct Promotion {
 }
 
 /// The reply to `GET /v1/api-keys`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "The API keys, without their secrets.")]
 pub(crate) struct ApiKeys {
     pub keys: Vec<ApiKey>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct ApiKey {
     pub id: String,
     pub name: String,
     pub role: String,
     pub prefix: String,
+    #[schemars(with = "Vec<i32>")]
     pub databases: Vec<u16>,
     pub created_ms: u64,
 }
 
 /// The reply to `POST /v1/api-keys`.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "NewApiKey", description = "The secret is in key, and in no other reply.")]
 pub(crate) struct CreatedKey {
     pub name: String,
     pub role: String,

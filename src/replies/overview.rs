@@ -1,13 +1,16 @@
 //! The reply to `GET /cluster/overview`, which the dashboard and `status` show. It has the same shape on every topology.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{cluster::Autoscale, node::AnyVerdict};
-use crate::node::operations::Operation;
+use crate::node::{operations::Operation, verdict::Verdict};
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "The whole deployment, as this node sees it.")]
 pub(crate) struct Overview {
+    #[schemars(with = "Verdict")]
     pub verdict: Option<AnyVerdict>,
     pub totals: Totals,
     pub sets: Vec<SetRows>,
@@ -17,18 +20,19 @@ pub(crate) struct Overview {
 }
 
 /// The nodes that hold the same keys.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct SetRows {
-    /// `None` outside a cluster.
+    /// Only the sets of a cluster have a number.
     pub number: Option<u16>,
     pub slots: Option<usize>,
     pub ranges: Option<String>,
     pub nodes: Vec<NodeRow>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(description = "A node and its figures. A silent node has none.")]
 pub(crate) struct NodeRow {
     pub name: Option<String>,
     pub url: String,
@@ -46,7 +50,7 @@ pub(crate) struct NodeRow {
 }
 
 /// The figures that a node reports about itself. A silent node has none, and an earlier release has only some.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Figures {
     pub version: Option<String>,
@@ -62,14 +66,14 @@ pub(crate) struct Figures {
 }
 
 /// The sums over all nodes. Keys and bytes count once for each set.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct Totals {
     pub nodes: usize,
     pub answering: usize,
     pub keys: u64,
     pub bytes: u64,
-    /// `None` unless every set reports a limit.
+    /// The sum of the limits, if every set reports one.
     pub max_bytes: Option<u64>,
     pub connections: u64,
     pub requests_per_second: u64,

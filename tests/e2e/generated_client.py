@@ -44,7 +44,7 @@ class Api:
         """Returns the parsed reply of a successful call. It repeats the call after the errors that an election causes."""
         reply = until(lambda: sent if (sent := self.send(operation, **arguments)).status_code not in (503, 504) else None, operation)
         assert reply.status_code < 300, (operation, reply)
-        assert not (fields := set(undeclared(reply.parsed))), f"src/http/openapi.json lacks {fields}"
+        assert not (fields := set(undeclared(reply.parsed))), f"the schemas lack {fields}"
         return reply.parsed
 
 

@@ -5,8 +5,8 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
-use serde::Deserialize;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     http::{
@@ -14,7 +14,7 @@ use crate::{
         message::{error::Result, json::json_reply},
     },
     node::{
-        AckBarrier,
+        AckBarrier, DATABASES,
         access::{Grant, KeyInfo, NewKey, Pass, Right},
         error::Error,
         text::percent_decoded,
@@ -26,21 +26,30 @@ use crate::{
 /// The longest body, which is far more than a name and a prefix need.
 const BODY_MAX: u64 = 16 << 10;
 
-/// The body of `POST`.
-#[derive(Debug, Deserialize)]
+/// The API key to create.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+#[schemars(rename = "ApiKeyRequest")]
+pub(crate) struct Wanted {
     name: String,
+    #[schemars(extend("enum" = ["read", "write", "admin"]))]
     role: String,
     #[serde(default)]
     prefix: String,
     #[serde(default)]
+    #[schemars(with = "Vec<i32>", inner(range(min = 0, max = DATABASES - 1)))]
     databases: Vec<u16>,
+}
+
+/// The API key was revoked.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Revoked {
+    revoked: String,
 }
 
 pub(crate) async fn list(State(app): Shared) -> Result<Response> {
     let keys = app.node.list_keys()?.iter().map(describe).collect();
-    Ok(json_reply(json!(ApiKeys { keys })))
+    Ok(json_reply(ApiKeys { keys }))
 }
 
 pub(crate) async fn add(
@@ -60,7 +69,7 @@ pub(crate) async fn add(
     let new = NewKey { name: name.clone(), right, prefix: prefix.into_bytes(), databases };
     let (key, barrier) = app.node.add_key(new, &by.grant().name)?;
     share(&app, &barrier).await?;
-    let mut response = json_reply(json!(CreatedKey { name, role, key }));
+    let mut response = json_reply(CreatedKey { name, role, key });
     *response.status_mut() = StatusCode::CREATED;
     Ok(Pending { reply: response, effect: Effect::Mixed, barrier: Some(barrier) })
 }
@@ -75,7 +84,7 @@ pub(crate) async fn revoke(
     let name = name.ok_or_else(|| Error::invalid("the name of a key must be percent-encoded UTF-8"))?;
     let barrier = app.node.revoke_key(&name, &by.grant().name)?;
     share(&app, &barrier).await?;
-    let reply = json_reply(json!({ "revoked": name }));
+    let reply = json_reply(Revoked { revoked: name });
     Ok(Pending { reply, effect: Effect::Mixed, barrier: Some(barrier) })
 }
 

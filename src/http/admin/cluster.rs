@@ -7,7 +7,6 @@ use axum::{
     response::Response,
 };
 use emberkeep_client::Address;
-use serde_json::json;
 
 use crate::{
     cluster::{Cluster, Hint},
@@ -23,7 +22,9 @@ use crate::{
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
     replies::{
         cluster as reply,
-        cluster::{Autoscale, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Zones},
+        cluster::{
+            Autoscale, Forgotten, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Upgraded, Weight, Zones,
+        },
     },
 };
 
@@ -107,7 +108,7 @@ pub(crate) async fn weigh(State(app): Shared, request: Request) -> Result<Respon
     let weight = query.text("weight")?.and_then(|weight| weight.parse().ok());
     let weight = weight.ok_or_else(|| Error::invalid("the parameter weight must be a number"))?;
     cluster.weigh(number, weight).await?;
-    Ok(json_reply(json!({ "set": number, "weight": weight })))
+    Ok(json_reply(Weight { set: number, weight }))
 }
 
 /// Removes a set that is lost for good.
@@ -115,7 +116,7 @@ pub(crate) async fn forget(State(app): Shared, request: Request) -> Result<Respo
     Query::parse(request.uri().query(), &[])?;
     let (cluster, number) = set_of(&app, &request)?;
     cluster.forget(number).await?;
-    Ok(json_reply(json!({ "forgotten": number })))
+    Ok(json_reply(Forgotten { forgotten: number }))
 }
 
 /// Upgrades the format of all sets, or of a single node.
@@ -129,7 +130,7 @@ pub(crate) async fn upgrade(State(app): Shared, request: Request) -> Result<Resp
         Some(cluster) => cluster.upgrade_format(version).await?,
         None => app.node.config().upgrade_format_to(version).await?,
     }
-    Ok(json_reply(json!({ "format_version": app.node.config().format_version() })))
+    Ok(json_reply(Upgraded { format_version: app.node.config().format_version() }))
 }
 
 fn set_of(app: &App, request: &Request) -> Result<(Arc<Cluster>, u16)> {

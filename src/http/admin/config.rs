@@ -5,7 +5,7 @@ use axum::{
     extract::{Extension, Request, State},
     response::Response,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::{
     http::{
@@ -17,6 +17,7 @@ use crate::{
         },
     },
     node::{Node, access::Pass, error::Error, policy_name},
+    replies::node::Config,
     settings::live::{Change, http_example},
 };
 
@@ -36,23 +37,23 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
     Ok(json_reply(config(&app)))
 }
 
-fn config(app: &App) -> Value {
+fn config(app: &App) -> Config {
     let settings = app.node.settings();
     let min_write_level = if app.node.replication().leader_lease().allows_one() { "one" } else { "quorum" };
-    json!({
-        "eviction": policy_name(app.node.eviction()),
-        "eviction_at_start": policy_name(settings.eviction),
-        "eviction_scope": app.node.storage().policy().scope_name(),
-        "never_evict": app.node.live().key_rules().never_evict,
-        "max_bytes": app.node.stats().max_bytes,
-        "max_items": app.node.stats().max_items,
-        "max_key_bytes": app.node.engine().max_key_bytes(),
-        "max_value_bytes": app.node.engine().max_value_bytes(),
-        "rate_limit": app.node.rate_limit(),
-        "fsync": settings.fsync,
-        "fsync_interval_ms": app.node.fsync_interval().map(|interval| interval.as_millis()),
-        "min_write_level": app.node.is_member().then_some(min_write_level),
-    })
+    Config {
+        eviction: policy_name(app.node.eviction()),
+        eviction_at_start: policy_name(settings.eviction),
+        eviction_scope: app.node.storage().policy().scope_name(),
+        never_evict: app.node.live().key_rules().never_evict.iter().cloned().collect(),
+        max_bytes: app.node.stats().max_bytes,
+        max_items: app.node.stats().max_items,
+        max_key_bytes: app.node.engine().max_key_bytes(),
+        max_value_bytes: app.node.engine().max_value_bytes(),
+        rate_limit: app.node.rate_limit(),
+        fsync: settings.fsync.as_str(),
+        fsync_interval_ms: app.node.fsync_interval().map(|interval| interval.as_millis()),
+        min_write_level: app.node.is_member().then_some(min_write_level),
+    }
 }
 
 fn parse(node: &Node, body: &[u8]) -> Result<Change, Error> {

@@ -7,8 +7,8 @@ use axum::{
     http::Method,
     response::Response,
 };
-use serde::Deserialize;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
@@ -28,11 +28,33 @@ use crate::{
 };
 
 /// The body of `POST /save` and `POST /load`.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct FileBody<'a> {
+#[schemars(rename = "FileRequest")]
+pub(crate) struct FileBody<'a> {
     #[serde(borrow, default)]
+    #[schemars(with = "String")]
     file: Option<Cow<'a, str>>,
+}
+
+/// The file was written.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Saved<'a> {
+    status: &'a str,
+    message: String,
+    file: &'a str,
+    keys: u64,
+    bytes: u64,
+    took_ms: u64,
+}
+
+/// The file was loaded.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Loaded {
+    status: &'static str,
+    message: &'static str,
+    keys: u64,
+    expired_skipped: u64,
 }
 
 pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Response> {
@@ -48,14 +70,14 @@ pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Respons
         || "saved".to_owned(),
         |(own, sets)| format!("saved only set {own} of {sets}: `emberkeep export` copies the whole cluster"),
     );
-    Ok(json_reply(json!({
-        "status": "ok",
-        "message": message,
-        "file": name.as_str(),
-        "keys": saved.keys,
-        "bytes": saved.bytes,
-        "took_ms": start.elapsed().as_millis() as u64,
-    })))
+    Ok(json_reply(Saved {
+        status: "ok",
+        message,
+        file: name.as_str(),
+        keys: saved.keys,
+        bytes: saved.bytes,
+        took_ms: start.elapsed().as_millis() as u64,
+    }))
 }
 
 pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Pending<Response>> {
@@ -65,12 +87,12 @@ pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Pending
         members.own().check_export(name.clone(), named.is_none()).await?;
     }
     let loaded = app.node.load(name).await?;
-    let reply = json_reply(json!({
-        "status": "ok",
-        "message": "loaded",
-        "keys": loaded.keys,
-        "expired_skipped": loaded.expired_skipped,
-    }));
+    let reply = json_reply(Loaded {
+        status: "ok",
+        message: "loaded",
+        keys: loaded.keys,
+        expired_skipped: loaded.expired_skipped,
+    });
     // The load has waited for its own writes.
     Ok(Pending { reply, effect: Effect::Mixed, barrier: None })
 }

@@ -4,20 +4,39 @@ use axum::{
     extract::{Request, State},
     response::Response,
 };
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::http::{
     Shared,
     layers::caller::check_key,
     message::{
         error::Result,
-        json::{json_reply, put_text},
+        json::{KeyText, json_reply},
         query::Query,
     },
 };
 
 /// Maximum number of keys in a reply.
 const LISTED_MAX: usize = 50;
+
+/// The most frequently read keys.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct HotKeys<'a> {
+    sample: u64,
+    keys: Vec<HotKey<'a>>,
+}
+
+/// A key and its share of the sampled reads.
+#[derive(Serialize, JsonSchema)]
+struct HotKey<'a> {
+    #[serde(flatten)]
+    key: KeyText<'a>,
+    db: u16,
+    share: f64,
+    error: f64,
+    copied: bool,
+}
 
 pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
@@ -26,18 +45,16 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Respons
     let may_see = |key: &&crate::node::traffic::HotKey| {
         check_key(request.extensions(), key.namespace, &key.key).is_ok()
     };
-    let shown = keys.iter().filter(may_see).take(LISTED_MAX).map(|hot| {
-        let mut fields = Map::new();
-        put_text(&mut fields, "key", &hot.key);
-        fields.insert("db".into(), hot.namespace.into());
-        fields.insert("share".into(), rounded(hot.share));
-        fields.insert("error".into(), rounded(hot.error));
-        fields.insert("copied".into(), (hot.namespace == 0 && app.service.hot_copies.has(&hot.key)).into());
-        Value::Object(fields)
+    let shown = keys.iter().filter(may_see).take(LISTED_MAX).map(|hot| HotKey {
+        key: KeyText::from(&hot.key[..]),
+        db: hot.namespace,
+        share: rounded(hot.share),
+        error: rounded(hot.error),
+        copied: hot.namespace == 0 && app.service.hot_copies.has(&hot.key),
     });
-    Ok(json_reply(json!({ "sample": sample, "keys": shown.collect::<Vec<_>>() })))
+    Ok(json_reply(HotKeys { sample, keys: shown.collect() }))
 }
 
-fn rounded(share: f64) -> Value {
-    ((share * 1e4).round() / 1e4).into()
+fn rounded(share: f64) -> f64 {
+    (share * 1e4).round() / 1e4
 }

@@ -3,6 +3,7 @@
 pub(super) mod api_keys;
 pub(super) mod cluster;
 pub(super) mod config;
+pub(super) mod counters;
 pub(super) mod durability;
 pub(super) mod exports;
 pub(super) mod history;

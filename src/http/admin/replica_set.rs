@@ -9,6 +9,8 @@ use axum::{
 };
 use emberkeep_client::Address;
 use futures_util::FutureExt;
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::cluster;
@@ -27,6 +29,43 @@ use crate::{
     replies::{cluster::Status as ClusterStatus, node::AnyVerdict, overview::Overview},
 };
 
+/// The status of a node that is in no replica set. It has only some fields of a `SetStatus`, and in another order.
+#[derive(Serialize)]
+struct Alone {
+    primary: String,
+    term: u64,
+    nodes: [OnlyMember; 1],
+    writable: bool,
+    problem: Option<String>,
+}
+
+#[derive(Serialize)]
+struct OnlyMember {
+    id: String,
+    url: Option<String>,
+    role: &'static str,
+    state: &'static str,
+    zone: Option<String>,
+}
+
+/// The node was added.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Added<'a> {
+    added: &'a str,
+}
+
+/// The node was removed.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Removed<'a> {
+    removed: &'a str,
+}
+
+/// The new primary.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Transferred<'a> {
+    primary: &'a str,
+}
+
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
     let wants_only_map = request.headers().get(MAP_ONLY).is_some_and(|value| value == "1");
@@ -38,7 +77,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         (None, Some(_)) => json!({}),
         // The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy.
         (None, None) if wants_only_map => app.members().map(|_| Value::Null)?,
-        (None, None) => alone(&app, &request),
+        (None, None) => json!(alone(&app, &request)),
     };
     let placement =
         app.node.placement().map(|placement| as_reached(&app, &request, Arc::unwrap_or_clone(placement)));
@@ -56,7 +95,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         autoscale: cluster::describe_size(app.node.topology()),
         spares: spares.iter().map(Address::to_string).collect(),
     };
-    Ok(json_reply(json!(status)))
+    Ok(json_reply(status))
 }
 
 pub(crate) async fn overview(State(app): Shared, request: Request) -> Result<Response> {
@@ -64,11 +103,10 @@ pub(crate) async fn overview(State(app): Shared, request: Request) -> Result<Res
     let asked = asked_at(&request).unwrap_or_else(|| Address::new("localhost", 80));
     let own = Address::named(&app.node.names().http, asked.host()).unwrap_or(asked);
     let overview = crate::cluster::overview::overview(&app.node, app.cluster.as_deref(), own).await;
-    Ok(json_reply(json!(Overview { autoscale: cluster::describe_size(app.node.topology()), ..overview })))
+    Ok(json_reply(Overview { autoscale: cluster::describe_size(app.node.topology()), ..overview }))
 }
 
-/// The status of a node that is in no replica set. It has only some fields of a `SetStatus`, and in another order.
-fn alone(app: &App, request: &Request) -> Value {
+fn alone(app: &App, request: &Request) -> Alone {
     let (node, role) = (&app.node, app.node.role());
     let own =
         Address::named(&node.names().http, asked_at(request).as_ref().map_or("localhost", Address::host))
@@ -80,13 +118,14 @@ fn alone(app: &App, request: &Request) -> Value {
     let primary =
         node.upstream().map_or_else(|| node.log().name(), |upstream| upstream.takes_writes().to_string());
     let state = if role == Role::Primary { "ready" } else { "following" };
-    json!({
-        "primary": primary,
-        "term": node.stats().term,
-        "nodes": [{ "id": node.log().name(), "url": own.map(|own| own.to_string()), "role": role_name(role), "state": state, "zone": node.topology().zone() }],
-        "writable": problem.is_none(),
-        "problem": problem,
-    })
+    let member = OnlyMember {
+        id: node.log().name(),
+        url: own.map(|own| own.to_string()),
+        role: role_name(role),
+        state,
+        zone: node.topology().zone().map(|zone| zone.to_string()),
+    };
+    Alone { primary, term: node.stats().term, nodes: [member], writable: problem.is_none(), problem }
 }
 
 /// The address that the client used to reach this node.
@@ -116,14 +155,14 @@ pub(crate) async fn add(State(app): Shared, request: Request) -> Result<Response
     let replaces = query.text("replaces")?.map(str::to_owned);
     let members = app.members()?;
     to_the_end(async move { members.own().add(address, replaces).await }).await?;
-    Ok(json_reply(json!({ "added": url })))
+    Ok(json_reply(Added { added: url }))
 }
 
 pub(crate) async fn remove(State(app): Shared, request: Request) -> Result<Response> {
     let name = request.uri().path().strip_prefix("/cluster/nodes/").unwrap_or_default();
     let (members, removed) = (app.members()?, name.to_owned());
     to_the_end(async move { members.own().remove(removed).await }).await?;
-    Ok(json_reply(json!({ "removed": name })))
+    Ok(json_reply(Removed { removed: name }))
 }
 
 pub(crate) async fn transfer(State(app): Shared, request: Request) -> Result<Response> {
@@ -133,7 +172,7 @@ pub(crate) async fn transfer(State(app): Shared, request: Request) -> Result<Res
     })?;
     let (members, next) = (app.members()?, name.to_owned());
     to_the_end(async move { members.own().transfer(next).await }).await?;
-    Ok(json_reply(json!({ "primary": name })))
+    Ok(json_reply(Transferred { primary: name }))
 }
 
 /// Completes a change even if the client disconnects.

@@ -1,7 +1,6 @@
 //! `GET /v1/replication`: the primary, the replicas and their lag. `POST /v1/promote`: promotes a replica to primary.
 
 use axum::{extract::State, response::Response};
-use serde_json::{Value, json};
 
 use crate::{
     http::{
@@ -29,15 +28,15 @@ pub(crate) async fn force_promotion(State(app): Shared) -> Result<Response> {
 }
 
 fn promoted(promotion: &role::Promotion) -> Response {
-    json_reply(json!(Promotion {
+    json_reply(Promotion {
         role: role_name(Role::Primary).to_owned(),
         position: Some(promotion.position.to_string()),
         handed_over: promotion.is_handed_over,
         behind_ms: promotion.behind.map(|behind| behind.as_millis() as u64),
-    }))
+    })
 }
 
-pub(crate) fn report(node: &Node) -> Value {
+pub(crate) fn report(node: &Node) -> Replication {
     let replica = |replica: replication::Replica| Replica {
         url: replica.at.http.to_string(),
         redis: replica.at.resp.map(|resp| resp.authority()),
@@ -48,13 +47,13 @@ pub(crate) fn report(node: &Node) -> Value {
             ms: replica.behind.map(|behind| behind.as_millis() as u64),
         },
     };
-    json!(Replication {
+    Replication {
         role: role_name(node.role()).to_owned(),
         seq: node.stats().appended.to_string(),
         staleness_ms: node.staleness().filter(|age| *age != AGE_UNKNOWN).map(|age| age.as_millis() as u64),
         primary: node.upstream().map(|upstream| primary(node, &upstream)),
         replicas: node.replicas().into_iter().map(replica).collect(),
-    })
+    }
 }
 
 fn primary(node: &Node, upstream: &Upstream) -> Primary {

@@ -7,7 +7,8 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::{
     http::{
@@ -16,6 +17,17 @@ use crate::{
     },
     node::error::Error,
 };
+
+/// The verified snapshot.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Snapshot {
+    begin: String,
+    end: String,
+    entries: u64,
+    bytes: u64,
+    pruned_segments: u64,
+    took_ms: u64,
+}
 
 /// 201 when the snapshot is durable and verified, and the log before it is pruned; 409 while another one is being taken.
 pub(crate) async fn create(State(app): Shared, request: Request) -> Result<Response> {
@@ -26,14 +38,14 @@ pub(crate) async fn create(State(app): Shared, request: Request) -> Result<Respo
         );
     }
     let report = app.node.snapshot().await?;
-    let mut response = json_reply(json!({
-        "begin": report.begin.to_string(),
-        "end": report.end.to_string(),
-        "entries": report.entries,
-        "bytes": report.bytes,
-        "pruned_segments": report.pruned_segments,
-        "took_ms": report.took.as_millis() as u64,
-    }));
+    let mut response = json_reply(Snapshot {
+        begin: report.begin.to_string(),
+        end: report.end.to_string(),
+        entries: report.entries,
+        bytes: report.bytes,
+        pruned_segments: report.pruned_segments,
+        took_ms: report.took.as_millis() as u64,
+    });
     *response.status_mut() = StatusCode::CREATED;
     Ok(response)
 }

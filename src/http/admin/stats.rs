@@ -3,87 +3,217 @@
 //! The lines of `memory` add up to the resident memory of the process. `unaccounted_bytes` is the rest: connections, stacks, and
 //! the buffers of a snapshot that is being taken.
 
+use std::collections::BTreeMap;
+
 use axum::{
     extract::{Request, State},
     response::Response,
 };
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value};
 
-use super::{replication, status::stats_json};
+use super::{
+    counters::{self, CompressionStats, FlatStats, ReadStats, ScrubStats, SnapshotStats},
+    replication,
+};
 use crate::{
     http::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::{access::Pass, recycled_bytes},
+    node::{DATABASES, access::Pass, recycled_bytes},
+    replies::node::Replication,
     system::{self, Allowed, Heap, Resident},
 };
 
-/// The fields of each group. All other fields belong to the group `server`.
-const GROUPS: [(&str, &[&str]); 4] = [
-    ("reads", &["hits", "misses", "hit_ratio"]),
-    (
-        "entries",
-        &["items", "bytes", "tombstone_bytes", "max_items", "max_bytes", "policy", "evictions", "expired"],
-    ),
-    (
-        "log",
-        &[
-            "fsync",
-            "term",
-            "appended_seq",
-            "written_seq",
-            "durable_seq",
-            "unsynced_bytes",
-            "syncs",
-            "log_bytes",
-            "disk_full",
-            "halted",
-        ],
-    ),
-    ("snapshots", &["checkpoints", "last_checkpoint_seq"]),
-];
+/// The counters of this node, in groups.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Stats {
+    reads: ReadStats,
+    entries: EntryStats,
+    log: LogStats,
+    snapshots: SnapshotStats,
+    scrub: ScrubStats,
+    compression: CompressionStats,
+    server: ServerStats,
+    memory: MemoryStats,
+    prediction: Prediction,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "BTreeMap<String, u64>")]
+    tier: Option<Map<String, Value>>,
+    replication: Replication,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct EntryStats {
+    items: u64,
+    bytes: u64,
+    tombstone_bytes: u64,
+    max_items: Option<u64>,
+    max_bytes: Option<u64>,
+    policy: &'static str,
+    evictions: u64,
+    expired: u64,
+    databases: Vec<DatabaseStats>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct DatabaseStats {
+    db: u16,
+    items: Option<u64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct LogStats {
+    fsync: &'static str,
+    term: u64,
+    appended_seq: String,
+    written_seq: String,
+    durable_seq: String,
+    unsynced_bytes: u64,
+    syncs: u64,
+    log_bytes: u64,
+    disk_full: bool,
+    halted: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ServerStats {
+    uptime_seconds: u64,
+    version: &'static str,
+    acks: Option<String>,
+    run_id: String,
+    redis: Option<String>,
+    key_prefix: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct MemoryStats {
+    resident_bytes: Option<u64>,
+    #[schemars(with = "BTreeMap<String, Option<i64>>")]
+    lines: MemoryLines,
+    allowed_bytes: Option<u64>,
+    allowed_by: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct MemoryLines {
+    entries_bytes: u64,
+    tombstones_bytes: u64,
+    log_buffers_bytes: u64,
+    large_requests_bytes: u64,
+    decompressed_values_bytes: u64,
+    allocator_free_bytes: u64,
+    program_and_mapped_files_bytes: Option<u64>,
+    unaccounted_bytes: Option<i64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Prediction {
+    curve: Vec<PredictedHits>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    problem: Option<&'static str>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PredictedHits {
+    memory_factor: f64,
+    hit_ratio: f64,
+}
 
 pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    let Value::Object(flat) = stats_json(&app) else { unreachable!("it is an object") };
-    let mut groups = grouped(flat);
+    // Without `..`, a new counter does not compile until it has a group.
+    let FlatStats {
+        reads,
+        items,
+        bytes,
+        max_items,
+        max_bytes,
+        evictions,
+        expired,
+        policy,
+        uptime_seconds,
+        version,
+        acks,
+        fsync,
+        term,
+        appended_seq,
+        written_seq,
+        durable_seq,
+        unsynced_bytes,
+        syncs,
+        log_bytes,
+        snapshots,
+        tombstone_bytes,
+        disk_full,
+        halted,
+        scrub,
+        compression,
+    } = counters::report(&app);
     let grant = request.extensions().get::<Pass>().map(Pass::grant);
-    let databases =
-        (0..crate::node::DATABASES).filter(|db| grant.is_none_or(|grant| grant.check_database(*db).is_ok()));
-    groups["entries"]["databases"] =
-        databases.map(|db| json!({ "db": db, "items": app.node.count(db).ok() })).collect();
-    groups["server"]["run_id"] = app.node.run_id().into();
-    groups["server"]["redis"] = app.node.names().resp.clone().into();
-    let prefix = grant.map(|grant| String::from_utf8_lossy(&grant.prefix));
-    groups["server"]["key_prefix"] = prefix.filter(|prefix| !prefix.is_empty()).into();
-    groups.insert("memory".to_owned(), memory(&app));
-    let prediction = match app.node.topology().predicted_hit_ratios() {
+    let databases = (0..DATABASES).filter(|db| grant.is_none_or(|grant| grant.check_database(*db).is_ok()));
+    let databases = databases.map(|db| DatabaseStats { db, items: app.node.count(db).ok() }).collect();
+    let prefix = grant.map(|grant| String::from_utf8_lossy(&grant.prefix).into_owned());
+    let tier = app.node.storage().tier_figures();
+    Ok(json_reply(Stats {
+        reads,
+        entries: EntryStats {
+            items,
+            bytes,
+            tombstone_bytes,
+            max_items,
+            max_bytes,
+            policy,
+            evictions,
+            expired,
+            databases,
+        },
+        log: LogStats {
+            fsync,
+            term,
+            appended_seq,
+            written_seq,
+            durable_seq,
+            unsynced_bytes,
+            syncs,
+            log_bytes,
+            disk_full,
+            halted,
+        },
+        snapshots,
+        scrub,
+        compression,
+        server: ServerStats {
+            uptime_seconds,
+            version,
+            acks,
+            run_id: app.node.run_id().to_owned(),
+            redis: app.node.names().resp.clone(),
+            key_prefix: prefix.filter(|prefix| !prefix.is_empty()),
+        },
+        memory: memory(&app),
+        prediction: prediction(&app),
+        tier: tier.map(|figures| {
+            figures.into_iter().map(|(name, figure)| (name.to_owned(), figure.into())).collect()
+        }),
+        replication: replication::report(&app.node),
+    }))
+}
+
+fn prediction(app: &App) -> Prediction {
+    match app.node.topology().predicted_hit_ratios() {
         Ok(curve) => {
-            json!({ "curve": Value::from_iter(curve.map(|(factor, ratio)| json!({ "memory_factor": factor, "hit_ratio": ratio }))) })
+            let curve = curve.map(|(memory_factor, hit_ratio)| PredictedHits { memory_factor, hit_ratio });
+            Prediction { curve: curve.collect(), problem: None }
         }
-        Err(why) => json!({ "curve": [], "problem": why }),
-    };
-    groups.insert("prediction".to_owned(), prediction);
-    if let Some(figures) = app.node.storage().tier_figures() {
-        groups.insert("tier".to_owned(), figures.into_iter().collect());
+        Err(why) => Prediction { curve: Vec::new(), problem: Some(why) },
     }
-    groups.insert("replication".to_owned(), replication::report(&app.node));
-    Ok(json_reply(Value::Object(groups)))
 }
 
-fn grouped(mut flat: Map<String, Value>) -> Map<String, Value> {
-    let mut groups = Map::new();
-    for (name, fields) in GROUPS {
-        let taken = fields.iter().filter_map(|field| flat.shift_remove_entry(*field));
-        groups.insert(name.to_owned(), Value::Object(taken.collect()));
-    }
-    groups.extend(["scrub", "compression"].into_iter().filter_map(|group| flat.shift_remove_entry(group)));
-    groups.insert("server".to_owned(), Value::Object(flat));
-    groups
-}
-
-fn memory(app: &App) -> Value {
+fn memory(app: &App) -> MemoryStats {
     let stats = app.node.stats();
     let known = AccountedMemory {
         // As charged: keys, values, slots, table, timers, and the data of the eviction policy.
@@ -115,7 +245,7 @@ fn report(
     resident: Option<Resident>,
     heap: Option<Heap>,
     allowed: Option<Allowed>,
-) -> Value {
+) -> MemoryStats {
     let AccountedMemory { entries, tombstones, log_buffers, large_requests, decompressed, recycled } = *known;
     // Resident memory beyond the heap in use, but at most the free part of the heap.
     let allocator_free = match (resident, heap) {
@@ -128,25 +258,27 @@ fn report(
         // Negative if charged memory was never touched, or is swapped out.
         resident.anonymous as i64 - named as i64
     });
-    json!({
-        "resident_bytes": resident.map(|resident| resident.total),
-        "lines": {
-            "entries_bytes": entries,
-            "tombstones_bytes": tombstones,
-            "log_buffers_bytes": log_buffers,
-            "large_requests_bytes": large_requests,
-            "decompressed_values_bytes": decompressed,
-            "allocator_free_bytes": allocator_free + recycled,
-            "program_and_mapped_files_bytes": resident.map(|resident| resident.files + resident.shared),
-            "unaccounted_bytes": rest,
+    MemoryStats {
+        resident_bytes: resident.map(|resident| resident.total),
+        lines: MemoryLines {
+            entries_bytes: entries,
+            tombstones_bytes: tombstones,
+            log_buffers_bytes: log_buffers,
+            large_requests_bytes: large_requests,
+            decompressed_values_bytes: decompressed,
+            allocator_free_bytes: allocator_free + recycled,
+            program_and_mapped_files_bytes: resident.map(|resident| resident.files + resident.shared),
+            unaccounted_bytes: rest,
         },
-        "allowed_bytes": allowed.map(|allowed| allowed.bytes),
-        "allowed_by": allowed.map(|allowed| allowed.by.as_str()),
-    })
+        allowed_bytes: allowed.map(|allowed| allowed.bytes),
+        allowed_by: allowed.map(|allowed| allowed.by.as_str()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -167,27 +299,15 @@ mod tests {
                 decompressed: 40,
                 recycled: 50,
             };
-            let value = report(&known, Some(resident), heap, None);
+            let value = json!(report(&known, Some(resident), heap, None));
             assert_eq!((sum(&value), value["resident_bytes"].as_i64()), (1000, Some(1000)), "{value}");
         }
         let in_use = Some(Heap { in_use: 600, free: 90 });
-        let value = report(&AccountedMemory::default(), Some(resident), in_use, None);
+        let value = json!(report(&AccountedMemory::default(), Some(resident), in_use, None));
         assert_eq!(value["lines"]["allocator_free_bytes"], 90, "never more than is free: {value}");
         assert_eq!(
-            report(&AccountedMemory::default(), None, None, None)["lines"]["unaccounted_bytes"],
+            json!(report(&AccountedMemory::default(), None, None, None))["lines"]["unaccounted_bytes"],
             Value::Null
         );
-    }
-
-    #[test]
-    fn every_field_is_in_one_group_also_one_that_nobody_has_thought_of() {
-        let flat: Map<String, Value> = ["hits", "items", "term", "checkpoints", "new"]
-            .map(|f| (f.to_owned(), json!(1)))
-            .into_iter()
-            .collect();
-        let groups = grouped(flat);
-        assert_eq!(groups["server"], json!({ "new": 1 }));
-        assert_eq!(groups["entries"], json!({ "items": 1 }));
-        assert_eq!(groups.values().map(|group| group.as_object().unwrap().len()).sum::<usize>(), 5);
     }
 }

@@ -1,20 +1,20 @@
-//! The state of the server: `/`, `/health`, `/stats`, and the manual of its Redis port.
+//! The state of the server: `/`, `/health`, and the manual of its Redis port.
 
 use axum::{
     extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     http::{
-        App, Shared,
+        Shared,
         message::{error::Result, json::json_reply, query::Query, text},
         ui,
     },
     name,
-    node::{Codec, CodecStats, CompressionStats, Settings, Status, policy_name, role_name},
+    node::{Status, role_name},
     replies::node::{AnyVerdict, Check, Health, status_name},
 };
 
@@ -59,82 +59,9 @@ pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Respo
         version: name::VERSION.to_owned(),
         checks: Some(checks.collect()),
     };
-    let mut response = json_reply(json!(report));
+    let mut response = json_reply(report);
     if health.status == Status::Fail {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     Ok(response)
-}
-
-pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Response> {
-    Query::parse(request.uri().query(), &[])?;
-    Ok(json_reply(stats_json(&app)))
-}
-
-/// LSNs are strings, as everywhere in JSON, because a double may not hold them.
-pub(crate) fn stats_json(app: &App) -> Value {
-    let (stats, settings) = (app.node.storage().reported_stats(), app.node.settings());
-    let reads = stats.hits + stats.misses;
-    let (acks, nodes) = app.node.replication().acks();
-    let hit_ratio = if reads == 0 { 0.0 } else { stats.hits as f64 / reads as f64 };
-    json!({
-        "hits": stats.hits,
-        "misses": stats.misses,
-        "hit_ratio": hit_ratio,
-        "items": stats.items,
-        "bytes": stats.bytes,
-        "max_items": stats.max_items,
-        "max_bytes": stats.max_bytes,
-        "evictions": stats.evictions,
-        "expired": stats.expired,
-        "policy": policy_name(app.node.eviction()),
-        "uptime_seconds": app.node.uptime().as_secs(),
-        "version": name::VERSION,
-        // How many nodes have a write when it is confirmed; null without a replica set.
-        "acks": app.node.is_member().then(|| format!("{acks}/{nodes}")),
-        "fsync": settings.fsync,
-        "term": stats.term,
-        "appended_seq": stats.appended.to_string(),
-        "written_seq": stats.written.to_string(),
-        "durable_seq": stats.durable.to_string(),
-        "unsynced_bytes": stats.unsynced_bytes,
-        "syncs": stats.syncs,
-        "log_bytes": stats.log_bytes,
-        "checkpoints": stats.checkpoints,
-        "last_checkpoint_seq": stats.last_checkpoint.map(|lsn| lsn.to_string()),
-        "tombstone_bytes": stats.tombstone_bytes,
-        "disk_full": stats.disk_full,
-        "halted": stats.halted,
-        "scrub": {
-            "bytes_per_sec": settings.scrub_bytes_per_sec,
-            "bytes": stats.scrub.bytes,
-            "finished_at": stats.scrub.finished_at.map(|at| at.0),
-            "damaged": stats.scrub.damaged,
-            "repaired": stats.scrub.repaired,
-            "last_damage": stats.scrub.last_damage,
-        },
-        "compression": compression_json(&stats.compression, settings, app.node.storage().compress_min_gain()),
-    })
-}
-
-/// The settings and the results of compression.
-pub(crate) fn compression_json(stats: &CompressionStats, settings: &Settings, min_gain: u8) -> Value {
-    let of = |codec: CodecStats| {
-        json!({
-            "values": codec.values,
-            "raw_bytes": codec.raw_bytes,
-            "stored_bytes": codec.stored_bytes,
-            "ratio": codec.ratio(),
-        })
-    };
-    let codec = settings.compress;
-    json!({
-        "codec": codec.map_or("none", Codec::as_str),
-        "level": codec.map(|codec| settings.compress_level.unwrap_or(codec.level_default())),
-        "threshold_bytes": settings.compress_threshold,
-        "min_gain_percent": min_gain,
-        "zstd": of(stats.zstd),
-        "gzip": of(stats.gzip),
-        "left_raw": stats.left_raw,
-    })
 }

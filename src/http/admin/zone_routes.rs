@@ -6,7 +6,6 @@ use axum::{
     extract::{Request, State},
     response::Response,
 };
-use serde_json::json;
 
 use super::replica_set::to_the_end;
 use crate::{
@@ -40,12 +39,12 @@ pub(crate) async fn recover(State(app): Shared, request: Request) -> Result<Resp
     let consent = Consent { accepts_loss, allows_missing };
     let report = to_the_end(async move { cluster.recover(&zone, consent).await }).await?;
     let revision = report.revision + u64::from(accepts_loss);
-    Ok(json_reply(json!(Recovery { recovered: accepts_loss, revision, sets: report.sets })))
+    Ok(json_reply(Recovery { recovered: accepts_loss, revision, sets: report.sets }))
 }
 
 async fn store(app: &App, policy: ZonePolicy) -> Result<Response> {
     let cluster = cluster_of(app)?;
-    Ok(json_reply(json!(to_the_end(async move { cluster.set_zone_policy(policy).await }).await?)))
+    Ok(json_reply(to_the_end(async move { cluster.set_zone_policy(policy).await }).await?))
 }
 
 fn zone_of(query: &Query) -> Result<String> {

@@ -6,11 +6,12 @@ use axum::{
     extract::{Request, State},
     response::Response,
 };
+use schemars::JsonSchema;
 use serde::{
-    Deserialize, Deserializer,
+    Deserialize, Deserializer, Serialize,
     de::{SeqAccess, Visitor},
 };
-use serde_json::{Map, Value, json, value::RawValue};
+use serde_json::value::RawValue;
 
 use crate::{
     http::{
@@ -19,13 +20,16 @@ use crate::{
             body::Received,
             error::{Result, status},
             headers,
-            json::{body_key, body_len_max, body_value, expiry_of, json_text, object, present, put_text},
+            json::{
+                ValueText, body_key, body_len_max, body_value, expiry_of, json_text, object, present, to_json,
+            },
             query::Query,
         },
     },
     node::{
         error::{Error, Result as NodeResult},
         run_for,
+        text::Base64,
     },
     service::{
         batch::{OPS_MAX, Outcomes, check_len},
@@ -34,45 +38,90 @@ use crate::{
     },
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Batch {
-    /// The number of operations sent, and the operations themselves up to the limit of a batch.
+pub(crate) struct Batch {
+    // The number of operations sent, and the operations themselves up to the limit of a batch.
     #[serde(deserialize_with = "ops")]
+    #[schemars(with = "Vec<Wanted<'static>>", length(max = OPS_MAX))]
     ops: (usize, Vec<NodeResult<Op>>),
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "Operation")]
 struct Wanted<'a> {
     op: Kind,
+    #[serde(default)]
+    #[schemars(with = "i64")]
+    by: Option<i64>,
     #[serde(borrow, default)]
+    #[schemars(with = "String")]
     key: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
+    #[schemars(with = "Base64")]
     key64: Option<Cow<'a, str>>,
+    /// A string is stored as text, anything else as JSON.
     #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
     #[serde(borrow, default)]
+    #[schemars(with = "Base64")]
     value64: Option<Cow<'a, str>>,
+    /// Seconds, or a duration such as 5m.
     #[serde(borrow, default)]
+    #[schemars(extend("type" = ["number", "string", "null"]))]
     ttl: Option<&'a RawValue>,
-    by: Option<i64>,
     /// The entry must have this version.
     #[serde(borrow, default)]
+    #[schemars(with = "String", pattern("^[0-9]+$"))]
     if_version: Option<Cow<'a, str>>,
     /// There must be no entry.
     #[serde(default)]
     if_absent: bool,
 }
 
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Deserialize, JsonSchema, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline)]
 enum Kind {
     Get,
     Put,
     Delete,
     Incr,
     Touch,
+}
+
+/// One result for each operation, in their order.
+#[derive(Serialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub(crate) struct Results<'a> {
+    results: Vec<OpResult<'a>>,
+}
+
+/// The result of one operation.
+#[derive(Default, Serialize, JsonSchema)]
+#[schemars(rename = "Result", deny_unknown_fields)]
+struct OpResult<'a> {
+    #[schemars(with = "i32")]
+    status: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    code: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    detail: Option<&'a str>,
+    #[serde(flatten)]
+    value: ValueText<'a>,
+    /// Of a collection, whose first page is in `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    content_type: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    version: Option<String>,
+    /// Of a value that was read. It is null if the value never expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<Option<u64>>,
 }
 
 pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Pending<Response>> {
@@ -105,10 +154,8 @@ pub(crate) async fn run(State(app): Shared, request: Request) -> Result<Pending<
         }
     };
     let Outcomes { results, len, share } = pending.reply;
-    let json = move || {
-        Ok(share
-            .hold(json!({ "results": Vec::from_iter(results.into_iter().map(outcome_json)) }).to_string()))
-    };
+    let json =
+        move || Ok(share.hold(to_json(&Results { results: results.iter().map(OpResult::of).collect() })));
     Ok(Pending {
         reply: json_text(run_for(len, json).await?),
         effect: pending.effect,
@@ -168,25 +215,60 @@ fn op_of(text: &str) -> NodeResult<Op> {
     Ok(Op { key, action, guard })
 }
 
-fn outcome_json(result: NodeResult<Outcome>) -> Value {
-    match result {
-        Ok(Outcome::Found { value, version, ttl_ms, media_type }) => {
-            let mut fields = Map::from_iter([("status".to_owned(), 200.into())]);
-            put_text(&mut fields, "value", &value);
-            fields.extend(media_type.map(|text| ("content_type".to_owned(), text.into())));
-            fields.insert("version".into(), version.to_string().into());
-            fields.insert("ttl_ms".into(), ttl_ms.into());
-            Value::Object(fields)
+impl OpResult<'_> {
+    fn of(result: &NodeResult<Outcome>) -> OpResult<'_> {
+        let ok = OpResult { status: 200, ..OpResult::default() };
+        match result {
+            Ok(Outcome::Found { value, version, ttl_ms, media_type }) => OpResult {
+                value: ValueText::from(&value[..]),
+                content_type: media_type.as_deref(),
+                version: Some(version.to_string()),
+                ttl_ms: Some(*ttl_ms),
+                ..ok
+            },
+            Ok(Outcome::Stored { version, created }) => OpResult {
+                status: if *created { 201 } else { 200 },
+                version: Some(version.to_string()),
+                ..ok
+            },
+            Ok(Outcome::Counted { value, version }) => {
+                OpResult { value: ValueText::from(*value), version: Some(version.to_string()), ..ok }
+            }
+            Ok(Outcome::Deleted) => ok,
+            Err(error) => OpResult {
+                status: status(error.code()).as_u16(),
+                code: Some(error.code().as_str()),
+                detail: Some(error.detail()),
+                ..ok
+            },
         }
-        Ok(Outcome::Stored { version, created }) => {
-            json!({ "status": if created { 201 } else { 200 }, "version": version.to_string() })
-        }
-        Ok(Outcome::Counted { value, version }) => {
-            json!({ "status": 200, "value": value.to_string(), "version": version.to_string() })
-        }
-        Ok(Outcome::Deleted) => json!({ "status": 200 }),
-        Err(error) => {
-            json!({ "status": status(error.code()).as_u16(), "code": error.code().as_str(), "detail": error.detail() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_outcome_has_only_its_own_fields() {
+        let found = |value: &'static [u8], ttl_ms, media_type| Outcome::Found {
+            value: value.into(),
+            version: 7,
+            ttl_ms,
+            media_type,
+        };
+        for (outcome, json) in [
+            (Ok(found(b"a", None, None)), r#"{"status":200,"value":"a","version":"7","ttl_ms":null}"#),
+            (
+                Ok(found(b"\xff", Some(5), Some("t".to_owned()))),
+                r#"{"status":200,"value64":"_w","content_type":"t","version":"7","ttl_ms":5}"#,
+            ),
+            (Ok(Outcome::Stored { version: 7, created: true }), r#"{"status":201,"version":"7"}"#),
+            (Ok(Outcome::Counted { value: -1, version: 7 }), r#"{"status":200,"value":"-1","version":"7"}"#),
+            (Ok(Outcome::Deleted), r#"{"status":200}"#),
+            (Err(Error::invalid("no")), r#"{"status":400,"code":"invalid-argument","detail":"no"}"#),
+        ] {
+            assert_eq!(to_json(&OpResult::of(&outcome)), json);
         }
     }
 }

@@ -12,8 +12,9 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
-use serde::Deserialize;
-use serde_json::{Map, Value, json, value::RawValue};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Number, value::RawValue};
 
 use super::{
     pages::{self, Read},
@@ -27,8 +28,8 @@ use crate::{
             error::Result,
             headers,
             json::{
-                JSON_OVERHEAD, body_key, body_len_max, body_value, decoded, exactly_one, expiry_of,
-                json_reply, json_text, object, present, put_text,
+                JSON_OVERHEAD, KeyText, ValueText, body_key, body_len_max, body_value, decoded, exactly_one,
+                expiry_of, json_reply, json_text, object, present, to_json,
             },
             query::Query,
             reply,
@@ -39,6 +40,7 @@ use crate::{
         error::{Error, Result as NodeResult},
         expiry::parse_ttl,
         level_name, run_for,
+        text::Base64,
     },
     service::{
         call::{BYTES, JSON, TEXT},
@@ -47,29 +49,72 @@ use crate::{
 };
 
 /// The body of `POST /set`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct SetBody<'a> {
+#[schemars(rename = "SetRequest")]
+pub(crate) struct SetBody<'a> {
     #[serde(borrow, default)]
+    #[schemars(with = "String")]
     key: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
+    #[schemars(with = "Base64")]
     key64: Option<Cow<'a, str>>,
+    /// A string is stored as text, anything else as JSON.
     #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
     #[serde(borrow, default)]
+    #[schemars(with = "Base64")]
     value64: Option<Cow<'a, str>>,
+    /// Seconds, or a duration such as 5m.
     #[serde(borrow, default)]
+    #[schemars(extend("type" = ["number", "string", "null"]))]
     ttl: Option<&'a RawValue>,
 }
 
 /// The body of `POST /delete`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct KeyBody<'a> {
+#[schemars(rename = "DeleteRequest")]
+pub(crate) struct KeyBody<'a> {
     #[serde(borrow, default)]
+    #[schemars(with = "String")]
     key: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
+    #[schemars(with = "Base64")]
     key64: Option<Cow<'a, str>>,
+}
+
+/// The value was stored.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Stored<'a> {
+    status: &'a str,
+    message: &'a str,
+    #[serde(flatten)]
+    key: KeyText<'a>,
+    version: String,
+    ttl: Option<Number>,
+    durability: &'a str,
+}
+
+/// Whether the key existed.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Deleted {
+    status: &'static str,
+    deleted: bool,
+}
+
+/// The reply to `/get` for a client that accepts JSON.
+#[derive(Serialize)]
+struct Found<'a> {
+    status: &'a str,
+    #[serde(flatten)]
+    key: KeyText<'a>,
+    #[serde(flatten)]
+    value: ValueText<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<&'a str>,
+    ttl: Option<Number>,
+    version: String,
 }
 
 /// An entry to store.
@@ -123,7 +168,7 @@ pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response
     let entry = found.ok_or_else(Error::key_not_found)?;
     let value = app.service.render_value(&entry, &paging).await?;
     let (now, described_entry) = (app.node.now(), entry.clone());
-    let json = run_for(value.len(), move || Ok(described(&described_entry, &value, now).to_string())).await?;
+    let json = run_for(value.len(), move || Ok(to_json(&described(&described_entry, &value, now)))).await?;
     let mut response = json_text(json);
     headers::put_version(response.headers_mut(), &entry, None, &app.node);
     Ok(response)
@@ -142,7 +187,7 @@ pub(crate) async fn delete(State(app): Shared, request: Request) -> Result<Pendi
     check_key(&parts.extensions, 0, &key)?;
     let level = headers::durability(&parts.headers)?;
     let deleted = app.node.delete(&key, Condition::Always, level).await?;
-    let reply = json_reply(json!({ "status": "ok", "deleted": deleted.is_some() }));
+    let reply = json_reply(Deleted { status: "ok", deleted: deleted.is_some() });
     Ok(match deleted {
         Some(written) => headers::put_written(reply, &written, &app.node),
         None => Pending { reply, effect: Effect::Read, barrier: None },
@@ -163,16 +208,16 @@ async fn store(app: &App, request: &axum::http::HeaderMap, set: Set) -> Result<P
         .await?;
     let ttl = match set.expiry {
         Expiry::In(span) => seconds(span.as_millis() as u64),
-        _ => Value::Null,
+        _ => None,
     };
-    let mut fields = Map::new();
-    fields.insert("status".into(), "ok".into());
-    fields.insert("message".into(), "stored".into());
-    put_text(&mut fields, "key", &set.key);
-    fields.insert("version".into(), written.seq.to_string().into());
-    fields.insert("ttl".into(), ttl);
-    fields.insert("durability".into(), level_name(written.level).into());
-    let body = Body::from(Value::Object(fields).to_string());
+    let body = Body::from(to_json(&Stored {
+        status: "ok",
+        message: "stored",
+        key: KeyText::from(&set.key[..]),
+        version: written.seq.to_string(),
+        ttl,
+        durability: level_name(written.level),
+    }));
     let mut pending = values::put_reply(app, reply(StatusCode::OK, body), &written);
     pending.reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     Ok(pending)
@@ -202,22 +247,20 @@ fn query_value(query: &Query) -> NodeResult<(Vec<u8>, &'static str)> {
     }
 }
 
-/// An entry as JSON.
-fn described(entry: &Entry, value: &[u8], now: UnixMillis) -> Value {
-    let mut fields = Map::new();
-    fields.insert("status".into(), "ok".into());
-    put_text(&mut fields, "key", entry.key().bytes);
-    put_text(&mut fields, "value", value);
-    fields.extend(entry.data_type().map(|of| ("content_type".to_owned(), of.media_type().into())));
-    let ttl = entry.deadline().map_or(Value::Null, |at| seconds(at.0.saturating_sub(now.0)));
-    fields.insert("ttl".into(), ttl);
-    fields.insert("version".into(), entry.version().to_string().into());
-    Value::Object(fields)
+fn described<'a>(entry: &'a Entry, value: &'a [u8], now: UnixMillis) -> Found<'a> {
+    Found {
+        status: "ok",
+        key: entry.key().bytes.into(),
+        value: value.into(),
+        content_type: entry.data_type().map(|of| of.media_type()),
+        ttl: entry.deadline().and_then(|at| seconds(at.0.saturating_sub(now.0))),
+        version: entry.version().to_string(),
+    }
 }
 
 /// Converts milliseconds to seconds, as an integer if possible.
-fn seconds(ms: u64) -> Value {
-    if ms.is_multiple_of(1000) { (ms / 1000).into() } else { (ms as f64 / 1000.0).into() }
+fn seconds(ms: u64) -> Option<Number> {
+    if ms.is_multiple_of(1000) { Some((ms / 1000).into()) } else { Number::from_f64(ms as f64 / 1000.0) }
 }
 
 #[cfg(test)]

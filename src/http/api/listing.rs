@@ -8,7 +8,8 @@ use axum::{
     extract::{Request, State},
     response::Response,
 };
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::{
     http::{
@@ -16,7 +17,7 @@ use crate::{
         layers::caller::check_key,
         message::{
             error::Result,
-            json::{json_reply, put_text},
+            json::{KeyText, json_reply},
             query::Query,
         },
     },
@@ -35,6 +36,31 @@ const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 pub(crate) const PARAMETERS: [&str; 9] =
     ["db", "prefix", "prefix64", "key", "match", "type", "largest", "limit", "cursor"];
+
+/// One page.
+#[derive(Serialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub(crate) struct Keys<'a> {
+    keys: Vec<ListedKey<'a>>,
+    cursor: Option<String>,
+}
+
+/// A key and its metadata.
+#[derive(Serialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+struct ListedKey<'a> {
+    #[serde(flatten)]
+    key: KeyText<'a>,
+    #[schemars(with = "i32")]
+    bytes: usize,
+    version: String,
+    expires_at: Option<u64>,
+    content_type: Option<&'a str>,
+    /// The elements of a collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32")]
+    length: Option<usize>,
+}
 
 /// Where the next page begins. As text: `SET-RUN-PLACE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +97,8 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Pending
     check_key(request.extensions(), search.database, &search.prefix)?;
     if query.bytes("key").is_some() {
         let found = app.node.peek_in(search.prefix()).await?.filter(|entry| search.matches(entry));
-        let keys = Vec::from_iter(found.map(|entry| about(&app, &entry)));
-        let reply = json_reply(json!({ "keys": keys, "cursor": null }));
+        let keys = found.iter().map(|entry| about(&app, entry)).collect();
+        let reply = json_reply(Keys { keys, cursor: None });
         return Ok(Pending { reply, effect: Effect::Read, barrier: None });
     }
     let page = query.text("cursor")?.map(Page::parse).transpose()?;
@@ -92,9 +118,9 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Pending
         Some(Cursor(place)) => Some(format!("{own}-{run}-{place}")),
         None => set_behind(&app, own).map(|set| format!("{set}--0")),
     };
-    let keys: Vec<Value> =
-        found.entries.into_iter().map(|entry| about(&app, &app.node.shown(entry))).collect();
-    let reply = json_reply(json!({ "keys": keys, "cursor": next }));
+    let entries = Vec::from_iter(found.entries.into_iter().map(|entry| app.node.shown(entry)));
+    let reply =
+        json_reply(Keys { keys: entries.iter().map(|entry| about(&app, entry)).collect(), cursor: next });
     Ok(Pending { reply, effect: Effect::Read, barrier: Some(barrier) })
 }
 
@@ -143,15 +169,15 @@ fn set_behind(app: &App, own: u16) -> Option<u16> {
     app.node.placement()?.map.sets.keys().copied().find(|set| *set > own)
 }
 
-fn about(app: &App, entry: &Entry) -> Value {
-    let mut fields = Map::new();
-    put_text(&mut fields, "key", entry.key().bytes);
-    fields.insert("bytes".into(), entry.value_len().into());
-    fields.insert("version".into(), entry.version().to_string().into());
-    fields.insert("expires_at".into(), entry.deadline().map(|at| at.0).into());
-    fields.insert("content_type".into(), entry.content_type().into());
-    fields.extend(app.node.length_of(entry).map(|length| ("length".to_owned(), length.into())));
-    Value::Object(fields)
+fn about<'a>(app: &App, entry: &'a Entry) -> ListedKey<'a> {
+    ListedKey {
+        key: entry.key().bytes.into(),
+        bytes: entry.value_len(),
+        version: entry.version().to_string(),
+        expires_at: entry.deadline().map(|at| at.0),
+        content_type: entry.content_type(),
+        length: app.node.length_of(entry),
+    }
 }
 
 #[cfg(test)]

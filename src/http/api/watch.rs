@@ -7,13 +7,19 @@ use axum::{
     response::Response,
 };
 use futures_util::StreamExt;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
 
 use super::listing::prefix_of;
 use crate::{
     http::{
         Shared,
-        message::{error::Result, headers, json::put_text, query::Query, reply},
+        message::{
+            error::Result,
+            headers,
+            json::{KeyText, ValueText, to_json},
+            query::Query,
+            reply,
+        },
     },
     name::header::NO_PAST_VALUES,
     node::{
@@ -97,13 +103,39 @@ fn stream(body: Body) -> Response {
     response
 }
 
+/// The data of an event. It has only the fields of its kind, and some of those can be null.
+#[derive(Serialize)]
+struct EventData<'a> {
+    #[serde(flatten)]
+    key: Option<KeyText<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<Option<u64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<Option<&'a str>>,
+    #[serde(flatten)]
+    value: Option<ValueText<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    written_before: Option<String>,
+    at: u64,
+}
+
+#[derive(Serialize)]
+struct EndData<'a> {
+    code: &'a str,
+    detail: &'a str,
+}
+
 /// The last event. If it is also the first, it repeats the client's position `since`: each stream begins with an empty last event id,
 /// which an event without an id would publish.
 fn end(error: &Error, since: Option<ChangePlace>) -> String {
     let id = since.map(|since| format!("id: {since}\n")).unwrap_or_default();
     format!(
         "{id}event: end\ndata: {}\n\n",
-        json!({ "code": error.code().as_str(), "detail": error.detail() })
+        to_json(&EndData { code: error.code().as_str(), detail: error.detail() })
     )
 }
 
@@ -113,22 +145,18 @@ fn format_event(event: Event, is_event_source: bool) -> String {
         // Some libraries ignore an id without data, and would reconnect without a position.
         return id + if is_event_source { "\nevent: position\ndata: {}\n\n" } else { "\n\n" };
     };
-    let mut fields = Map::new();
-    if let Some(key) = &event.key {
-        put_text(&mut fields, "key", key);
-    }
-    if let Some(put) = event.put {
-        fields.insert("version".into(), put.version.to_string().into());
-        fields.insert("bytes".into(), put.len.into());
-        fields.insert("expires_at".into(), event.expires_at.into());
-        fields.insert("content_type".into(), put.content_type.into());
-        put.value.iter().for_each(|value| put_text(&mut fields, "value", value));
-    } else if kind == EventKind::Touch {
-        fields.insert("expires_at".into(), event.expires_at.into());
-    }
-    fields.extend(event.written_before.map(|lsn| ("written_before".to_owned(), lsn.to_string().into())));
-    fields.insert("at".into(), event.at.into());
-    format!("{id}\nevent: {}\ndata: {}\n\n", kind.as_str(), Value::Object(fields))
+    let put = event.put.as_ref();
+    let data = EventData {
+        key: event.key.as_deref().map(KeyText::from),
+        version: put.map(|put| put.version.to_string()),
+        bytes: put.map(|put| put.len),
+        expires_at: (put.is_some() || kind == EventKind::Touch).then_some(event.expires_at),
+        content_type: put.map(|put| put.content_type.as_deref()),
+        value: put.and_then(|put| put.value.as_deref()).map(ValueText::from),
+        written_before: event.written_before.map(|lsn| lsn.to_string()),
+        at: event.at,
+    };
+    format!("{id}\nevent: {}\ndata: {}\n\n", kind.as_str(), to_json(&data))
 }
 
 #[cfg(test)]

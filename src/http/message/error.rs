@@ -9,9 +9,10 @@ use axum::{
     http::{HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::representation;
+use super::{json::to_json, representation};
 use crate::{
     name,
     node::error::{Code, Error},
@@ -60,6 +61,29 @@ pub(crate) enum Dialect {
     Grpc,
 }
 
+/// An error (RFC 9457).
+#[derive(Serialize, JsonSchema)]
+#[schemars(extend("required" = ["type", "title", "status", "detail", "code"]))]
+pub(crate) struct Problem<'a> {
+    r#type: String,
+    title: &'a str,
+    #[schemars(with = "i32")]
+    status: u16,
+    detail: &'a str,
+    instance: &'a str,
+    code: &'a str,
+}
+
+/// An error. After 503 with a `code` nothing was written; after 504, or a 5xx without a `code`, a write may have happened.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Error")]
+pub(crate) struct CompatError<'a> {
+    #[schemars(extend("const" = "error"))]
+    status: &'a str,
+    message: &'a str,
+    code: &'a str,
+}
+
 /// Adds the body and the headers of an error to its reply.
 pub(crate) fn render(response: &mut Response, error: &Error, dialect: Dialect, id: &str) {
     let code = error.code();
@@ -69,21 +93,21 @@ pub(crate) fn render(response: &mut Response, error: &Error, dialect: Dialect, i
         Dialect::Grpc => return drop(response.extensions_mut().insert(Failure(error.clone()))),
         Dialect::Compat => (
             "application/json",
-            json!({ "status": "error", "message": error.detail(), "code": code.as_str() }),
+            to_json(&CompatError { status: "error", message: error.detail(), code: code.as_str() }),
         ),
         Dialect::Problem => (
             "application/problem+json",
-            json!({
-                "type": format!("/problems/{}", code.as_str()),
-                "title": code.title(),
-                "status": status(code).as_u16(),
-                "detail": error.detail(),
-                "instance": id,
-                "code": code.as_str(),
+            to_json(&Problem {
+                r#type: format!("/problems/{}", code.as_str()),
+                title: code.title(),
+                status: status(code).as_u16(),
+                detail: error.detail(),
+                instance: id,
+                code: code.as_str(),
             }),
         ),
     };
-    *response.body_mut() = Body::from(body.to_string());
+    *response.body_mut() = Body::from(body);
     let map = response.headers_mut();
     map.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     map.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -8,8 +8,9 @@ use axum::{
     response::Response,
 };
 use emberkeep_client::input;
-use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value, value::RawValue};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 
 use super::reply;
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
         Expiry, Node,
         error::{Code, Error, Result},
         expiry::parse_ttl,
-        text::{Text, decode64},
+        text::{Base64, decode64, either},
     },
     service::call::{BYTES, JSON, TEXT},
 };
@@ -105,16 +106,54 @@ pub(crate) fn exactly_one(plain: &str, encoded: &str) -> Error {
     Error::invalid(format!("exactly one of {plain} and {encoded} must be given"))
 }
 
-/// Adds the bytes as `name` if they are UTF-8, else as `name64` in base64url.
-pub(crate) fn put_text(fields: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
-    match Text::from(bytes) {
-        Text::Plain(text) => fields.insert(name.to_owned(), text.into()),
-        Text::Encoded(text) => fields.insert(format!("{name}64"), text.into()),
-    };
+/// A key in a reply: as text if it is UTF-8, else in base64url.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct KeyText<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    key: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Base64")]
+    key64: Option<Cow<'a, str>>,
 }
 
-pub(crate) fn json_reply(body: Value) -> Response {
-    json_text(body.to_string())
+impl<'a> From<&'a [u8]> for KeyText<'a> {
+    fn from(bytes: &'a [u8]) -> Self {
+        let (key, key64) = either(bytes);
+        KeyText { key, key64 }
+    }
+}
+
+/// A value in a reply: as text if it is UTF-8, else in base64url.
+#[derive(Default, Serialize, JsonSchema)]
+pub(crate) struct ValueText<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    value: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Base64")]
+    value64: Option<Cow<'a, str>>,
+}
+
+impl<'a> From<&'a [u8]> for ValueText<'a> {
+    fn from(bytes: &'a [u8]) -> Self {
+        let (value, value64) = either(bytes);
+        ValueText { value, value64 }
+    }
+}
+
+impl From<i64> for ValueText<'_> {
+    fn from(counter: i64) -> Self {
+        ValueText { value: Some(counter.to_string().into()), value64: None }
+    }
+}
+
+pub(crate) fn to_json(body: &impl Serialize) -> String {
+    serde_json::to_string(body).expect("the keys of a reply are strings")
+}
+
+pub(crate) fn json_reply(body: impl Serialize) -> Response {
+    json_text(to_json(&body))
 }
 
 /// Builds a reply like [`json_reply`] from a body that is already serialized.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::size_limits::{KEY_SIZE, VALUE_SIZE};
 use crate::node::error::{Error, Result};
 
-const PREFIXES_MAX: usize = 64;
+pub(crate) const PREFIXES_MAX: usize = 64;
 const PREFIX_LEN_MAX: usize = 256;
 /// Another node stores the rules, so a request that also had other settings could fail halfway.
 pub(crate) const STORED_APART: &str = "settings of the whole cluster, such as never-evict and max-value-size, must be changed in a request of their own";

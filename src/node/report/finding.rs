@@ -3,14 +3,16 @@
 use std::{cmp::Reverse, fmt};
 
 use emberkeep_client::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Begins a warning that puts no data at risk, in every release.
 const SAFE_BUT: &str = "Safe, but ";
 
 /// How urgent a finding is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline)]
 pub(crate) enum Severity {
     Ok,
     /// A risk that was configured.
@@ -21,10 +23,12 @@ pub(crate) enum Severity {
     Bad,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Finding {
+    #[schemars(with = "String")]
     pub level: Severity,
     /// The statement. Must hold no value that keeps changing, because the log and a screen reader announce each new sentence.
+    #[schemars(description = "The statement.")]
     pub sentence: String,
     pub reason: Option<String>,
     /// The operator's next step.

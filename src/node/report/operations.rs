@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -49,9 +50,11 @@ impl Kind {
 }
 
 /// A running operation. Unknown fields are ignored, and missing ones have their default.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "RunningOperation", description = "A running operation.")]
 pub(crate) struct Operation {
+    #[schemars(with = "String")]
     pub kind: Kind,
     /// A phrase such as "replacing cache2 with cache5".
     pub description: String,
@@ -66,6 +69,7 @@ pub(crate) struct Operation {
     /// Why the operation cannot continue.
     pub problem: Option<String>,
     /// The arguments of the command that ends the operation, as in [`Finding::run`].
+    #[schemars(description = "The arguments of the command that ends the operation.")]
     pub remedy: Option<String>,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use emberkeep_client::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -14,8 +15,9 @@ use super::{
 use crate::placement::{Advertised, zone_policy::ZoneState};
 
 /// The minimum durability of an acknowledged write, the weakest first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(inline)]
 pub(crate) enum Guarantee {
     /// The set does not answer, or runs an earlier release.
     #[default]

@@ -7,6 +7,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use emberkeep_storage::Role;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{HealthMonitor, health::Health};
@@ -27,7 +28,8 @@ use crate::{
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// Whether every key can be read and written, and how safe it is.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("required" = []))]
 pub(crate) struct Verdict {
     /// The level of the first finding.
     pub level: Severity,
@@ -37,6 +39,7 @@ pub(crate) struct Verdict {
     /// The weakest guarantee of all sets.
     pub guarantee: Guarantee,
     /// How many more nodes may fail, whichever they are, before some key cannot be written.
+    #[schemars(with = "i32")]
     pub survives_failures: usize,
     /// The findings, worst first. Never empty.
     pub findings: Vec<Finding>,

@@ -4,21 +4,21 @@
 //! paged by name or by its hash: an element that exists from the first page to the last is on at least one of them. The entries of a
 //! stream are paged by id; from the cursor `newest` they go backwards, and the first page also has the consumer groups.
 
-use std::{fmt, io};
+use std::{borrow::Cow, fmt, io};
 
 use emberkeep_storage::{
     Collection, DataType, Element, Entry, Key, Moment,
     stream::{Group, Stream, StreamId},
 };
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Serialize, Serializer, ser::SerializeMap};
-use serde_json::{Value, json};
 
 use crate::node::{
     Node,
     error::{Code, Error, Result},
     export::RecordJson,
     run_for,
-    text::{Text, decode64, encode64},
+    text::{Base64, Text, decode64, encode64},
 };
 
 /// Default number of elements in a page.
@@ -119,6 +119,36 @@ pub(crate) struct Page {
     pub len: usize,
     /// `None` after the last page.
     pub next: Option<PageCursor>,
+}
+
+/// A page of a collection. The elements come last, so that a reader who sees only the beginning knows what is missing.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Page")]
+pub(crate) struct PageJson<'a> {
+    #[schemars(extend("enum" = DataType::ALL.map(DataType::as_str)))]
+    r#type: &'static str,
+    #[schemars(with = "i32")]
+    length: usize,
+    version: String,
+    /// This page has all elements.
+    complete: bool,
+    cursor: Option<String>,
+    /// The consumer groups of a stream, on the page of the cursor `newest`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<GroupJson>")]
+    groups: Option<Vec<GroupJson>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    more_groups: bool,
+    elements: Vec<Shown<'a>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "ConsumerGroup")]
+struct GroupJson {
+    name: String,
+    consumers: usize,
+    pending: usize,
+    lag: usize,
 }
 
 /// The inputs that determine a page.
@@ -222,20 +252,6 @@ impl Source {
 
     /// Writes the JSON, and returns the next cursor.
     fn write(&self, out: impl io::Write) -> Option<PageCursor> {
-        /// The elements come last, so that a reader who sees only the beginning knows what is missing.
-        #[derive(Serialize)]
-        struct Json<'a> {
-            r#type: &'static str,
-            length: usize,
-            version: String,
-            complete: bool,
-            cursor: Option<String>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            groups: Option<Vec<Value>>,
-            #[serde(skip_serializing_if = "std::ops::Not::not")]
-            more_groups: bool,
-            elements: Vec<Shown<'a>>,
-        }
         let (collection, moment) = (self.collection(), self.moment);
         let data_type = collection.data_type();
         let mut chosen = Chosen { elements: Vec::new(), bytes: 0, limit: self.paging.limit.unwrap_or(LIMIT) };
@@ -243,7 +259,7 @@ impl Source {
         let next = chosen.fill(collection, from).map(|place| PageCursor(data_type, place));
         let is_newest = from == Some(&PageStart::Back(StreamId::MAX));
         let stream = collection.stream().filter(|_| is_newest);
-        let json = Json {
+        let json = PageJson {
             r#type: data_type.as_str(),
             length: length(collection),
             version: self.entry.version().to_string(),
@@ -263,14 +279,12 @@ impl Source {
 }
 
 /// The lag is the number of entries that the group has not been given.
-fn groups(stream: &Stream<'_>) -> Vec<Value> {
-    let about = |group: Group<'_>| {
-        json!({
-            "name": String::from_utf8_lossy(&group.name[..group.name.len().min(GROUP_NAME_MAX)]),
-            "consumers": stream.consumer_ranks(group.name).len(),
-            "pending": stream.pending_ranks(group.name).len(),
-            "lag": stream.len() - stream.ranks(StreamId::MIN, group.last_id).len(),
-        })
+fn groups(stream: &Stream<'_>) -> Vec<GroupJson> {
+    let about = |group: Group<'_>| GroupJson {
+        name: String::from_utf8_lossy(&group.name[..group.name.len().min(GROUP_NAME_MAX)]).into_owned(),
+        consumers: stream.consumer_ranks(group.name).len(),
+        pending: stream.pending_ranks(group.name).len(),
+        lag: stream.len() - stream.ranks(StreamId::MIN, group.last_id).len(),
     };
     stream.groups().take(GROUPS_MAX).map(about).collect()
 }
@@ -396,6 +410,35 @@ impl Serialize for Shown<'_> {
             }
         }
         map.end()
+    }
+}
+
+impl JsonSchema for Shown<'_> {
+    fn schema_name() -> Cow<'static, str> {
+        "Element".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let (text, encoded) = (generator.subschema_for::<String>(), generator.subschema_for::<Base64>());
+        json_schema!({
+            "type": "object",
+            "properties": {
+                "id": text,
+                "fields": {
+                    "type": "array",
+                    "items": { "type": "object" },
+                    "description": "Of an entry of a stream: each as an element of a hash.",
+                },
+                "field": text,
+                "field64": encoded,
+                "member": text,
+                "member64": encoded,
+                "value": text,
+                "value64": encoded,
+                "score": { "oneOf": [{ "type": "number" }, { "type": "string", "enum": ["inf", "-inf"] }] },
+                "expires_at": generator.subschema_for::<u64>(),
+            },
+        })
     }
 }
 

@@ -1,6 +1,10 @@
-//! The description of the API in OpenAPI 3.1. Its paths are the rows of the table; `openapi.json` has the parts that they name.
-//!
-//! Generators decode a reply by its first content type, so a reply with several lists `application/octet-stream` first.
+//! The description of the API in OpenAPI 3.1. Its paths are the rows of the table, which name its `parameters`, `bodies` and `schemas`.
+
+mod bodies;
+mod parameters;
+mod schemas;
+#[cfg(test)]
+mod tests;
 
 use serde_json::{Value, json};
 
@@ -8,8 +12,27 @@ use super::{endpoint::Route, message::error::Dialect};
 use crate::{name, node::access::Right, service::call::Kind};
 
 pub(super) fn document(routes: &[Route]) -> Value {
-    let mut document: Value = serde_json::from_str(include_str!("openapi.json")).expect("a test reads it");
-    document["info"]["version"] = name::VERSION.into();
+    let mut document = json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Emberkeep",
+            "version": name::VERSION,
+            "description": "A distributed cache with a write-ahead log. Any node takes any request. x-role is the role that an API \
+                            key needs, if the server asks for keys.",
+        },
+        "security": [{ "bearer": [] }, { "header": [] }, {}],
+        "paths": {},
+        "components": {
+            "securitySchemes": {
+                "bearer": { "type": "http", "scheme": "bearer" },
+                "header": { "type": "apiKey", "in": "header", "name": "X-API-Key" },
+            },
+            "parameters": parameters::all(),
+            "requestBodies": bodies::requests(),
+            "responses": bodies::responses(),
+            "schemas": schemas::all(),
+        },
+    });
     define_response(&mut document["components"], "Error");
     for route in routes.iter().filter(|route| route.policy.kind != Kind::Peer) {
         let path = route.path.replace("{*", "{");
@@ -27,13 +50,17 @@ pub(super) fn document(routes: &[Route]) -> Value {
 
 /// Defines a JSON response for the schema of this name, if there is one.
 fn define_response(components: &mut Value, name: &str) {
-    let Some(schema) = components["schemas"].get(name) else { return };
-    let content = json!({ "application/json": { "schema": part("schemas", name) } });
-    components["responses"][name] = json!({ "description": schema["description"], "content": content });
+    let Some(defined) = components["schemas"].get(name) else { return };
+    let content = json!({ "application/json": { "schema": schema(name) } });
+    components["responses"][name] = json!({ "description": defined["description"], "content": content });
 }
 
 fn part(kind: &str, name: &str) -> Value {
     json!({ "$ref": format!("#/components/{kind}/{name}") })
+}
+
+fn schema(name: &str) -> Value {
+    part("schemas", name)
 }
 
 fn operation(route: &Route, path: &str) -> Value {
