@@ -36,7 +36,7 @@ pub mod replication;
 mod replies;
 pub mod resp;
 mod service;
-mod settings;
+pub mod settings;
 mod sync;
 pub mod system;
 #[cfg(test)]

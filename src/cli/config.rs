@@ -55,7 +55,7 @@ pub(super) fn run(flags: ConfigFlags, given: &[sources::Given]) -> Result<ExitCo
                 return Err(Failed::usage(Error::invalid(why)));
             }
             let config = serve.config().map_err(Failed::usage)?;
-            config.server.tls.as_ref().map(load_tls).transpose().map_err(Failed::usage)?;
+            config.tls.as_ref().map(load_tls).transpose().map_err(Failed::usage)?;
             "the settings are valid\n".to_owned()
         }
         Action::Show(show) => {
@@ -182,7 +182,7 @@ mod tests {
             ServeFlags::from_arg_matches(&matches).unwrap().config().unwrap()
         };
         // Without these flags, the limits of the engine apply.
-        let engine = config(&argv[..1]).server.engine;
+        let engine = config(&argv[..1]).engine;
         let [max_key_size, max_value_size] =
             [engine.max_key_bytes, engine.max_value_bytes].map(|max| Some(max as u64));
         assert_eq!(config(&argv), Config { max_key_size, max_value_size, ..config(&argv[..1]) });

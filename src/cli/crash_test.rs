@@ -14,11 +14,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{crash_explore, exit::Failed, serve_flags::LimitFlags};
 use crate::{
-    config::{ServerSettings, units},
+    config::units,
     node::{
         Fsync,
         error::{Code, Error, Result},
     },
+    settings::Config,
     settings::{FsyncFlag, Limit, by_flag},
     tool::crash_test::{self, CLIENTS_MAX, Counts, Options, ReplicaSet, Verdict},
 };
@@ -116,7 +117,7 @@ pub(super) fn run(flags: CrashTestFlags) -> Result<ExitCode, Failed> {
 impl CrashTestFlags {
     /// Reports settings that the server would refuse, before anything is started.
     fn validate(&self) -> Result<()> {
-        let mut settings = ServerSettings::default();
+        let mut settings = Config::default();
         let engine = &mut settings.engine;
         engine.fsync_interval = self.fsync_interval.unwrap_or(engine.fsync_interval);
         if let Some(limit) = self.limits.max_memory {

@@ -126,8 +126,7 @@ fn options(
     };
     flags.extend(autoscale.map(|range| format!("--autoscale={}..{}", range.start(), range.end()).into()));
     let settings =
-        settings_of([name::PRODUCT, "serve"].map(OsString::from).into_iter().chain(flags.clone()).collect())?
-            .server;
+        settings_of([name::PRODUCT, "serve"].map(OsString::from).into_iter().chain(flags.clone()).collect())?;
     let api_key = settings.access.operator_key()?.or_else(tool::api_key);
     Ok(Options {
         sets,

@@ -10,7 +10,6 @@ use clap::Args;
 use super::{exit::Failed, files, serve_flags::ServeFlags};
 use crate::{
     node::Fsync,
-    settings::Config,
     tool::doctor::{self, Verdict},
 };
 
@@ -38,12 +37,12 @@ pub(super) struct DoctorFlags {
 pub(super) fn run(flags: DoctorFlags) -> Result<ExitCode, Failed> {
     let config = flags.server.config().map_err(Failed::usage)?;
     let files = files::allowed_and_needed(&config);
-    let Config { server: settings, tier, .. } = config;
-    let is_without_disks = settings.engine.fsync == Fsync::Off && !settings.peers.members.is_empty();
+    let is_without_disks = config.engine.fsync == Fsync::Off && !config.peers.members.is_empty();
     let judge = if is_without_disks { doctor::judge_without_disks } else { doctor::judge };
-    let facts = doctor::facts(&settings, files);
-    let mut checks = tier.map_or_else(|| judge(&facts), |tier| doctor::judge_with_tier(&facts, &tier));
-    checks.extend(doctor::data_check(&settings.engine.data_dir));
+    let facts = doctor::facts(&config, files);
+    let mut checks =
+        config.tier.as_ref().map_or_else(|| judge(&facts), |tier| doctor::judge_with_tier(&facts, tier));
+    checks.extend(doctor::data_check(&config.engine.data_dir));
     let text = if flags.json { format!("{:#}\n", doctor::json(&checks)) } else { doctor::text(&checks) };
     // If stdout is closed, the exit code still reports the worst verdict.
     io::stdout().write_all(text.as_bytes()).ok();

@@ -21,10 +21,10 @@ pub(super) fn fit(config: &mut Config) {
     let allowed = raise();
     let (http, resp, kept) = wanted(config);
     let Some(shares) = shares(allowed, kept, http, resp) else { return };
-    let (each, settings) = (files_per_client(config), &mut config.server);
+    let each = files_per_client(config);
     let clients = (shares.1 / each).max(1);
-    settings.http.connections_max = shares.0;
-    if let Some(resp) = &mut settings.resp {
+    config.http.connections_max = shares.0;
+    if let Some(resp) = &mut config.resp {
         resp.connections_max = clients;
     }
     tracing::warn!(
@@ -45,10 +45,9 @@ pub(super) fn allowed_and_needed(config: &Config) -> (usize, usize) {
 
 /// Files for HTTP connections, for Redis connections, and for everything else.
 fn wanted(config: &Config) -> (usize, usize, usize) {
-    let settings = &config.server;
-    let resp = settings.resp.as_ref();
-    let threads = settings.http.threads + resp.map_or(0, |resp| resp.threads);
-    let connections = (settings.http.connections_max, resp.map_or(0, |resp| resp.connections_max));
+    let resp = config.resp.as_ref();
+    let threads = config.http.threads + resp.map_or(0, |resp| resp.threads);
+    let connections = (config.http.connections_max, resp.map_or(0, |resp| resp.connections_max));
     let opening = config.primary_port.map_or(0, |_| OPENING_MAX);
     (connections.0, connections.1 * files_per_client(config), KEPT + opening + KEPT_PER_THREAD * threads)
 }

@@ -27,7 +27,7 @@ pub(super) fn of_flags(config: &Config) -> RulesChange {
 /// Any other node stores them in the background, and warns until then. It got its format from another node after its first startup,
 /// so a refusal would keep it from starting again with the same flags.
 pub(super) fn begin(node: &Node, config: &Config, is_member: bool, runtime: &Runtime) -> Result<()> {
-    let (flags, live, peers) = (of_flags(config), node.live(), &config.server.peers);
+    let (flags, live, peers) = (of_flags(config), node.live(), &config.peers);
     let has_peers =
         is_member || !peers.members.is_empty() || peers.join.is_some() || peers.replica_of.is_some();
     if has_peers || node.role() != Role::Primary || live.key_rules().has(&flags) {

@@ -187,7 +187,7 @@ fn serve(
     allocator::tune();
     // A misspelt variable may be the cause of the error.
     let config = flags.config().inspect_err(|_| environment::print_warnings()).map_err(usage)?;
-    observe::init_log(&config.server.log).map_err(usage)?;
+    observe::init_log(&config.log).map_err(usage)?;
     sources::repeated(given).chain(environment::warnings()).for_each(|why| tracing::warn!("{why}"));
     serve::run(config, RedisConf::default(), Box::new(move || settings_of(as_given.clone())))?;
     Ok(ExitCode::SUCCESS)

@@ -13,7 +13,7 @@ use emberkeep_storage::{Archive, Components, Fsync, holds_data, vfs::Vfs};
 
 use super::notify;
 use crate::{
-    config::{PeerSettings, ServerSettings},
+    config::PeerSettings,
     http::Loading,
     name,
     net::peers::{PUBLIC_KEY_REFUSED, is_public},
@@ -29,6 +29,7 @@ use crate::{
         link,
         peer::Peer,
     },
+    settings::Config,
     tool,
 };
 
@@ -141,7 +142,7 @@ fn is_of_this_machine(ip: IpAddr) -> bool {
 /// `Io` or `Unsupported` if the directory cannot be read; `InvalidArgument` if the primary refuses this node, or if it is unclear
 /// whether an attached directory is to follow or to take over.
 pub(super) fn opening(
-    settings: &ServerSettings,
+    settings: &Config,
     http: &TcpListener,
     components: &Components,
     key: Option<PeerKey>,
@@ -221,7 +222,7 @@ pub(super) fn opening(
 
 /// Runs a `search` for the successor of the server with these settings.
 pub(super) fn find_successor<T>(
-    settings: &ServerSettings,
+    settings: &Config,
     http: &TcpListener,
     vfs: &Arc<dyn Vfs>,
     key: Option<&PeerKey>,

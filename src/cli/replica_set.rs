@@ -15,7 +15,6 @@ use tokio::time::timeout;
 
 use super::notify;
 use crate::{
-    config::ServerSettings,
     http, name,
     node::{
         Node, Opening,
@@ -35,6 +34,7 @@ use crate::{
         timing::BOOTSTRAP_PAUSE,
     },
     replication::{follower::Limits, link},
+    settings::Config,
     tool,
 };
 
@@ -55,7 +55,7 @@ pub(super) struct Seat {
 /// # Errors
 /// `InvalidArgument` for fewer than three nodes; `Io` or `Unsupported` if the directory cannot be read.
 pub(super) fn take_seat(
-    settings: &ServerSettings,
+    settings: &Config,
     components: &Components,
     key: Option<&PeerKey>,
     names: &Names,
@@ -201,7 +201,7 @@ fn has_no_frame(vfs: &dyn Vfs, data_dir: &Path) -> bool {
 /// # Errors
 /// `error`, with which the directory did not open, if it needs an operator; `Io`.
 pub(super) fn heal(
-    (settings, interval): (&ServerSettings, Option<Duration>),
+    settings: &Config,
     error: Error,
     key: Option<PeerKey>,
     names: &Names,
@@ -209,7 +209,8 @@ pub(super) fn heal(
 ) -> Result<()> {
     let (components, damage) = (Components::os().map_err(Error::from_engine)?, error.to_string());
     let Components { vfs, clock, .. } = &components;
-    let mut member = DamagedMember::of(&**vfs, &settings.engine.data_dir, error, clock.wall(), interval)?;
+    let mut member =
+        DamagedMember::of(&**vfs, &settings.engine.data_dir, error, clock.wall(), settings.heal_interval)?;
     tracing::error!("this member has damaged files, and heals from its peers: {damage}");
     loading.set(format!("its files are damaged, and it heals from its peers: {damage}"));
     let retire = async {

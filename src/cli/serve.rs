@@ -87,23 +87,22 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     }
     let read = config.clone();
     files::fit(&mut config);
-    let settings = &config.server;
     let mut transient = Transient::default();
     let sockets = Sockets::open(&config, &mut transient)?;
     let (listener, resp_listener) =
         sockets.named().map_err(|e| Error::new(Code::CannotListen, format!("cannot listen: {e}")))?;
     config.redis_server.iter().flat_map(|mode| &mode.pidfile).for_each(|path| transient.write_pid(path));
-    peers::refuse_itself(&settings.peers, &listener)?;
-    let key = peers::keys(&settings.peers, config.second_peer_key_file.as_deref())?;
-    let operator_key = settings.access.operator_key()?;
+    peers::refuse_itself(&config.peers, &listener)?;
+    let key = peers::keys(&config.peers, config.second_peer_key_file.as_deref())?;
+    let operator_key = config.access.operator_key()?;
     let users = config.users.read()?;
-    let has_peers = !settings.peers.members.is_empty() || settings.peers.join.is_some();
+    let has_peers = !config.peers.members.is_empty() || config.peers.join.is_some();
     let has_password = users.users.get(DEFAULT_USER).is_some_and(|user| !user.is_open());
     if has_peers && key.is_none() && has_password {
         return Err(Error::invalid(NEEDS_PEER_KEY).into());
     }
     peers::refuse_public_key(key.as_ref(), operator_key.is_some() || has_password)?;
-    let tls = settings.tls.as_ref().map(load_tls).transpose()?;
+    let tls = config.tls.as_ref().map(load_tls).transpose()?;
     let no_threads = |e| Error::new(Code::Io, format!("cannot start threads: {e}"));
     // Waits for signals. The ports have threads of their own.
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -118,8 +117,8 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     let hangups = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(no_threads)?;
     runtime.spawn(notify::watchdog().boxed());
     runtime.spawn(crate::tool::dev::exit_with_parent().boxed());
-    if settings.engine.fsync != Fsync::Off {
-        crate::tool::backup::check_restored(&settings.engine.data_dir)?;
+    if config.engine.fsync != Fsync::Off {
+        crate::tool::backup::check_restored(&config.engine.data_dir)?;
     }
     let loading = Arc::<http::Loading>::default();
     config.zone.iter().for_each(|zone| loading.greeting.set_zone(zone));
@@ -130,13 +129,13 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         (&loading, &load_state, &key),
         tls.as_ref(),
     )?;
-    let names = peers::names(&settings.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
+    let names = peers::names(&config.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
     let notices = {
         let (loading, names, key) = (loading.clone(), names.clone(), key.clone());
         runtime.spawn(async move { loading.search.inform_old_primary(&names, key.as_ref()).await }.boxed())
     };
     let startup = copies::Startup {
-        settings,
+        settings: &config,
         http: &listener,
         resp: resp_listener.as_ref(),
         key: key.as_ref(),
@@ -151,19 +150,18 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
                 // It may be a copy, which must not call its original's set.
                 Some(_) => Err(error),
                 None => {
-                    replica_set::heal((settings, config.heal_interval), error, key.clone(), &names, &loading)
-                        .and_then(|()| open())
+                    replica_set::heal(&config, error, key.clone(), &names, &loading).and_then(|()| open())
                 }
             })
         })
-        .map_err(|error| Failed::not_started(error, &settings.engine.data_dir))?;
+        .map_err(|error| Failed::not_started(error, &config.engine.data_dir))?;
     node.set_names(names);
     startup.step_down_if_replaced(&node, &loading.search)?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
     notices.abort();
-    node.protect(operator_key.as_deref(), settings.access.insecure_no_auth);
-    node.set_rate_limit(settings.access.rate_limit);
+    node.protect(operator_key.as_deref(), config.access.insecure_no_auth);
+    node.set_rate_limit(config.access.rate_limit);
     node.access().set_protected_mode(config.is_protected);
     if operator_key.is_some() && node.role() == Role::Primary {
         node.mark_protected()?;
@@ -186,7 +184,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     let is_new = format::begin(
         &node,
         seat.as_ref(),
-        (config.new_format, settings.peers.join.is_some()),
+        (config.new_format, config.peers.join.is_some()),
         key.as_ref(),
         |why| replica_set::report_wait(&loading, why),
     )?;
@@ -200,7 +198,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     }
     config.notifications.iter().for_each(|letters| node.live().start_notifications(letters));
     node.live().resume_inherited();
-    settings.peers.node_id.iter().for_each(|name| node.log().set_name(name));
+    config.peers.node_id.iter().for_each(|name| node.log().set_name(name));
     if is_attached {
         // Other nodes reconnect later, and ask for every message since this startup.
         if seat.is_some() || node.placement().is_some() {
@@ -211,7 +209,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     }
     let options = Options {
         timing: config.timing,
-        peers: settings.peers.members.clone(),
+        peers: config.peers.members.clone(),
         redeliver: config.redeliver.clone(),
         sentinel: sockets
             .sentinel
@@ -234,7 +232,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         runtime.spawn(node.monitor().clone().watch_disk().boxed());
         runtime.spawn(node.live().clone().keep().boxed());
     }
-    if is_attached && settings.peers.join.is_some() {
+    if is_attached && config.peers.join.is_some() {
         node.await_cluster();
     }
     if config.allows_unreplicated {
@@ -245,8 +243,8 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             &node,
             members.clone(),
             key.clone(),
-            settings.peers.join.clone(),
-            settings.peers.replace_after,
+            config.peers.join.clone(),
+            config.peers.replace_after,
         )
     });
     let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
@@ -276,10 +274,10 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     {
         return Err(error.into());
     }
-    let (fsync, dump_file) = (settings.engine.fsync, redis_conf.dump_file.clone());
+    let (fsync, dump_file) = (config.engine.fsync, redis_conf.dump_file.clone());
     if member.is_some() && !config.has_http_threads {
         // On two cores a second thread would compete with Raft, and halve the commit groups.
-        config.server.http.threads = threads_on(config.server.http.threads);
+        config.http.threads = threads_on(config.http.threads);
     }
     let signals = runtime.block_on(async { Signals::new() }).map_err(no_threads)?;
     stopped_early.abort();
@@ -349,13 +347,13 @@ fn answer_while_recovering(
         if let Some(http) = &sockets.http {
             ports.push(http::serve_recovering_on(
                 http.try_clone()?,
-                config.server.http.clone(),
+                config.http.clone(),
                 loading.clone(),
                 key.clone(),
                 tls.cloned(),
             )?);
         }
-        if let (Some(redis), Some(settings)) = (&sockets.redis, &config.server.resp) {
+        if let (Some(redis), Some(settings)) = (&sockets.redis, &config.resp) {
             let delay = if config.redis_server.is_some() { LOADING_AFTER } else { Duration::ZERO };
             ports.push(resp::serve_loading_on(
                 Listeners { delay, ..redis.try_clone()? },
@@ -408,12 +406,11 @@ async fn serve(
     mut signals: Signals,
 ) -> Result<(Vec<Jobs>, bool)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot start serving: {e}"));
-    let settings = &config.server;
     let address = http.as_ref().map(Listeners::local_addr).transpose().map_err(failed)?;
-    let requests = Arc::new(Budget::new(settings.request_bytes_max));
+    let requests = Arc::new(Budget::new(config.request_bytes_max));
     let mut stop_requests = node.stop_requests.subscribe();
 
-    let redis_threads = settings.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
+    let redis_threads = config.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
     let (mut ports, mut tunnels) = (Vec::new(), None);
     if let Some(listener) = redis {
         let (port, acceptor) = resp::serve_with(
@@ -441,7 +438,7 @@ async fn serve(
             listener,
             node.clone(),
             requests,
-            (settings.http.clone(), config.idle_timeout),
+            (config.http.clone(), config.idle_timeout),
             key,
             tls,
             (others, tunnels),
@@ -450,10 +447,10 @@ async fn serve(
     let mut block = startup::block_with(
         node,
         address,
-        settings.tls.is_some(),
+        config.tls.is_some(),
         &redis_line,
-        (redis_threads, address.map(|_| settings.http.threads)),
-        settings.memory_percent.filter(|_| node.stats().max_bytes == settings.engine.max_bytes),
+        (redis_threads, address.map(|_| config.http.threads)),
+        config.memory_percent.filter(|_| node.stats().max_bytes == config.engine.max_bytes),
     );
     if config.redis_server.is_some() {
         block += "* Ready to accept connections tcp\n";
@@ -468,7 +465,7 @@ async fn serve(
         signal = signals.next() => (signal, false),
         _ = stop_requests.changed() => ("SHUTDOWN", false),
         () = node.topology().until_restart_is_requested() => ("this node restarts in a new role", true),
-        _ = node.halted(settings.halt_grace) => match node.must_heal() {
+        _ = node.halted(config.halt_grace) => match node.must_heal() {
             true => ("this member restarts to heal", true),
             false => ("the log has stopped", false),
         },
@@ -524,12 +521,11 @@ fn open(
     (loading, load_state): (&http::Loading, &LoadState),
     opening: Option<Opening>,
 ) -> Result<(Node, Option<Start>)> {
-    let settings = &config.server;
     let components = Components::os().map_err(Error::from_engine)?;
     // The engine creates only the directory itself. A missing parent of an absolute path may be a volume that is not mounted, and
     // `redis-server` refuses any missing `dir`, as Redis does.
-    let (dir, parent) = (&settings.engine.data_dir, crate::tool::dir_of(&settings.engine.data_dir));
-    if settings.engine.fsync != Fsync::Off
+    let (dir, parent) = (&config.engine.data_dir, crate::tool::dir_of(&config.engine.data_dir));
+    if config.engine.fsync != Fsync::Off
         && config.redis_server.is_none()
         && dir.is_relative()
         && !parent.exists()
@@ -539,9 +535,9 @@ fn open(
     }
     let (opening, seat, format) = match opening {
         Some(opening) => (opening, None, None),
-        None => match replica_set::take_seat(settings, &components, key.as_ref(), names, loading)? {
+        None => match replica_set::take_seat(config, &components, key.as_ref(), names, loading)? {
             Some(Seat { opening, start, format }) => (opening, Some(start), format),
-            None => (peers::opening(settings, listener, &components, key, loading)?, None, None),
+            None => (peers::opening(config, listener, &components, key, loading)?, None, None),
         },
     };
     load_state.set_role(loading::role_of(&opening));
@@ -567,11 +563,11 @@ fn open(
         )
         .must_fit(must_fit::condition(config, seat.is_some(), &*vfs)?)
         // A set that joins a cluster takes a later version from there.
-        .new_format(if settings.peers.join.is_some() { FORMAT_MIN } else { config.new_format })
+        .new_format(if config.peers.join.is_some() { FORMAT_MIN } else { config.new_format })
         .compress_min_gain(config.compress_min_gain);
     let open = || {
         Node::open_with_options(
-            settings.engine.clone(),
+            config.engine.clone(),
             (config.limits.clone(), options),
             components,
             opening,
@@ -579,8 +575,8 @@ fn open(
         )
         .map_err(must_fit::explain_excess)
     };
-    let has_ledger = seat.is_some() && settings.engine.fsync != Fsync::Off;
-    let node = if has_ledger { open_checked(&vfs, &settings.engine.data_dir, open) } else { open() }?;
+    let has_ledger = seat.is_some() && config.engine.fsync != Fsync::Off;
+    let node = if has_ledger { open_checked(&vfs, &config.engine.data_dir, open) } else { open() }?;
     // This precedes the first vote: if the founder dies, a member with an older version could lead.
     if let Some(version) = format {
         node.engine().upgrade_format_to(version).map_err(Error::from_engine)?;

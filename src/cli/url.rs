@@ -7,9 +7,9 @@ use emberkeep_client::Address;
 
 use super::secrets::without_logins;
 use crate::{
-    config::ServerSettings,
     name,
     node::error::{Error, Result},
+    settings::Config,
     settings::parse_port,
     tool::{import::address::Address as RedisAddress, node},
 };
@@ -115,7 +115,7 @@ fn wrong(variable: &str, why: String) -> Error {
 fn local(bind: Option<String>, port: Option<String>) -> Result<Address> {
     let port = match port {
         Some(port) => parse_port(&port).map_err(|e| wrong(name::ENV_PORT, e.detail().to_owned()))?,
-        None => ServerSettings::default().listen.port(),
+        None => Config::default().listen.port(),
     };
     if port == 0 {
         return Err(wrong(

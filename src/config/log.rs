@@ -1,10 +1,7 @@
 //! The format and the level of the log. [`HttpSettings`](super::HttpSettings) decides which requests are logged.
 
-use serde::{Deserialize, Serialize};
-
 /// The log on stderr.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
     /// Text or JSON. Default [`LogFormat::Auto`].
     pub format: LogFormat,
@@ -20,8 +17,7 @@ impl LogSettings {
 }
 
 /// How a line of the log is written.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
     /// Text if stderr is a terminal, else JSON.
     #[default]

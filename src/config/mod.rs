@@ -1,4 +1,4 @@
-//! The public settings of the server, as data. A new setting is a row of the table in `settings`.
+//! The groups of settings in [`Config`](crate::settings::Config). A new setting is a row of the table in `settings`.
 //!
 //! They are validated once, before anything is opened, and an error names the valid values. Components (disk, clock) are
 //! not settings.
@@ -7,60 +7,18 @@ pub mod log;
 pub mod memory;
 pub mod units;
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    thread,
-    time::Duration,
-};
+use std::{path::PathBuf, thread, time::Duration};
 
 use emberkeep_client::Address;
-use emberkeep_storage::{Fsync, Settings};
-use serde::{Deserialize, Serialize};
 
 use crate::{
     name,
     node::access::operator_key,
     node::error::{Error, Result},
-    node::role::TWO_ARE_NO_SET,
 };
 
-/// All settings of the server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ServerSettings {
-    /// Where HTTP listens. Default `127.0.0.1:8080`; port 0 lets the system choose.
-    pub listen: SocketAddr,
-    /// Keys and limits of clients.
-    pub access: AccessSettings,
-    /// Encryption of both ports. `None` (the default): off.
-    pub tls: Option<TlsFiles>,
-    /// How long the server still answers reads after the log has failed; then the process ends. `None`: until it is stopped.
-    /// Default 5 s.
-    pub halt_grace: Option<Duration>,
-    /// `engine.max_bytes` as a share of the memory that this process may use, in per cent. `None` (the default): the limit was
-    /// given in bytes.
-    pub memory_percent: Option<u8>,
-    /// No memory limit was given, so `engine.max_bytes` applies only unless the data has one. Default no.
-    pub has_derived_limit: bool,
-    /// Memory for arriving requests over 64 KiB, in bytes, on both ports together. When it is full, further requests wait, and
-    /// are refused after a while. A request longer than this is read when there is no other. Default 512 MiB.
-    pub request_bytes_max: u64,
-    /// Deadlines and limits of HTTP.
-    pub http: HttpSettings,
-    /// The Redis-compatible port. `None`: off.
-    pub resp: Option<RespSettings>,
-    /// Other nodes.
-    pub peers: PeerSettings,
-    /// The log on stderr.
-    pub log: log::LogSettings,
-    /// The engine's own settings.
-    pub engine: Settings,
-}
-
 /// Keys and limits of clients.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessSettings {
     /// The file with the operator's key. `None` (the default): the environment may have one.
     pub admin_key_file: Option<PathBuf>,
@@ -91,8 +49,7 @@ impl AccessSettings {
 }
 
 /// The certificates and the key of the server, in PEM.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The certificate, followed by its intermediate certificates.
     pub cert: PathBuf,
@@ -102,12 +59,8 @@ pub struct TlsFiles {
     pub client_ca: Option<PathBuf>,
 }
 
-/// Longer than a restart of a machine takes.
-const REPLACE_AFTER: Duration = Duration::from_secs(300);
-
 /// Other nodes with the same data.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerSettings {
     /// The primary to follow. `None` (the default): this node takes writes, unless its directory is that of a replica.
     pub replica_of: Option<Address>,
@@ -133,8 +86,7 @@ pub struct PeerSettings {
 }
 
 /// The Redis-compatible port: where it listens, and what a slow or hostile client can hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RespSettings {
     /// The port, on the address of HTTP. Default 6379; 0 lets the system choose.
     pub port: u16,
@@ -186,8 +138,7 @@ pub(crate) fn threads_on(cores: usize) -> usize {
 }
 
 /// Deadlines and limits of HTTP: what a slow or hostile client can hold, and for how long.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpSettings {
     /// Threads that serve connections, at least 1. Default: one per core.
     pub threads: usize,
@@ -239,76 +190,8 @@ impl Default for HttpSettings {
     }
 }
 
-impl Default for ServerSettings {
-    fn default() -> Self {
-        ServerSettings {
-            listen: SocketAddr::from(([127, 0, 0, 1], 8080)),
-            access: AccessSettings::default(),
-            tls: None,
-            halt_grace: Some(Duration::from_secs(5)),
-            memory_percent: None,
-            has_derived_limit: false,
-            request_bytes_max: 512 << 20,
-            http: HttpSettings::default(),
-            resp: Some(RespSettings::default()),
-            peers: PeerSettings { replace_after: Some(REPLACE_AFTER), ..PeerSettings::default() },
-            log: log::LogSettings::default(),
-            engine: Settings::new(name::DATA_DIR),
-        }
-    }
-}
-
-impl ServerSettings {
-    /// Checks all settings.
-    ///
-    /// # Errors
-    /// `InvalidArgument`, with the valid values.
-    pub fn validate(&self) -> Result<()> {
-        self.validate_for(self.listen.ip())
-    }
-
-    /// As [`validate`](Self::validate), if clients without a password could come through this address.
-    pub(crate) fn validate_for(&self, bind: IpAddr) -> Result<()> {
-        let has_key = self.access.operator_key()?.is_some();
-        if !bind.is_loopback() && !self.access.insecure_no_auth && !has_key {
-            return Err(Error::invalid(format!(
-                "other machines could read and write the cache without a key; set one with --admin-key-file \
-                 or {}, or use --bind 127.0.0.1, or --insecure-no-auth if the network is trusted, bind={}",
-                name::ENV_ADMIN_KEY,
-                bind
-            )));
-        }
-        if self.access.insecure_no_auth && has_key {
-            return Err(Error::invalid(
-                "--insecure-no-auth turns authentication off, but there is an admin key: leave out one",
-            ));
-        }
-        self.http.validate()?;
-        let PeerSettings { members, node_id, .. } = &self.peers;
-        if members.len() == 1 {
-            return Err(Error::invalid(TWO_ARE_NO_SET));
-        }
-        if !members.is_empty() && !matches!(self.engine.fsync, Fsync::Always | Fsync::Off) {
-            return Err(Error::invalid("a replica set needs --fsync always, the default: leave out --fsync"));
-        }
-        let is_name = |name: &str| {
-            (1..=64).contains(&name.len())
-                && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-                && !name.starts_with('.')
-        };
-        let sentinel_name = self.resp.as_ref().map(|resp| &resp.sentinel_name);
-        for (flag, name) in [("--node-id", node_id.as_ref()), ("--sentinel-name", sentinel_name)] {
-            if let Some(name) = name.filter(|name| !is_name(name)) {
-                let what = "takes up to 64 letters, digits, dots, dashes and underscores";
-                return Err(Error::invalid(format!("{flag} {what}, got={name:?}")));
-            }
-        }
-        self.engine.validate().map_err(Error::from_engine)
-    }
-}
-
 impl HttpSettings {
-    fn validate(&self) -> Result<()> {
+    pub(crate) fn validate(&self) -> Result<()> {
         let deadlines = [
             ("header_deadline", self.header_deadline),
             ("body_deadline", self.body_deadline),
@@ -344,21 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_valid() {
-        ServerSettings::default().validate().unwrap();
-    }
-
-    #[test]
     fn one_thread_serves_redis_on_two_cores_and_one_per_core_on_more() {
         assert_eq!([1, 2, 3, 16].map(threads_on), [1, 1, 3, 16]);
-    }
-
-    #[test]
-    fn a_public_address_without_a_key_needs_insecure_no_auth() {
-        let open = ServerSettings { listen: ([0, 0, 0, 0], 8080).into(), ..ServerSettings::default() };
-        let error = open.validate().unwrap_err();
-        assert!(error.detail().contains("--insecure-no-auth"), "{error}");
-        let access = AccessSettings { insecure_no_auth: true, ..AccessSettings::default() };
-        ServerSettings { access, ..open }.validate().unwrap();
     }
 }

@@ -25,7 +25,7 @@ use super::{
     },
 };
 use crate::{
-    config::ServerSettings,
+    config::RespSettings,
     net::budget::Budget,
     node::{
         AckBarrier, Cursor, DATABASES, Key, Node,
@@ -52,7 +52,7 @@ impl Loader {
             node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect()),
         );
         // The settings of the port, such as --redis-cluster, do not apply to a load.
-        let config = Config { server: ServerSettings::default(), ..config.clone() };
+        let config = Config { resp: Some(RespSettings::default()), ..config.clone() };
         // As a sentinel, which leaves the messages and the changes of the node to the real port.
         let shared =
             Shared::new(node, Arc::new(Budget::new(0)), (config, redis_conf), (nowhere, true), counters);

@@ -45,7 +45,7 @@ pub struct Shared {
     /// The memory that large requests may take.
     pub requests: Arc<Budget>,
     pub config: Config,
-    /// A copy of `config.server.resp`, which is optional there.
+    /// A copy of `config.resp`, which is optional there.
     pub settings: RespSettings,
     pub redis_conf: RedisConf,
     pub scripts: Scripts,
@@ -110,7 +110,7 @@ impl Shared {
 
             node,
             requests,
-            settings: config.server.resp.clone().unwrap_or_default(),
+            settings: config.resp.clone().unwrap_or_default(),
             config,
             redis_conf,
             scripts: Scripts::default(),

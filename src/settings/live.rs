@@ -54,7 +54,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
         .boxed(),
         Row::<String>::new("eviction", Scope::Set(|values, name| values.eviction = Some(name)))
             .file(|_, c| {
-                take(&mut c.server.engine.eviction);
+                take(&mut c.engine.eviction);
                 c.limits.eviction.take()
             })
             .redis("maxmemory-policy", |_, text| policy(text))
@@ -62,8 +62,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
             .boxed(),
         Row::<u64>::new("max-memory", Scope::Set(|values, max| values.max_bytes = Some(max)))
             .file(|_, c| {
-                (c.server.engine.max_bytes, c.server.memory_percent, c.server.has_derived_limit) =
-                    (None, None, false);
+                (c.engine.max_bytes, c.memory_percent, c.has_derived_limit) = (None, None, false);
                 c.limits.max_bytes.take()
             })
             .redis("maxmemory", |node, text| match parse_redis_bytes(text).ok_or_else(no_memory_value)? {
@@ -78,7 +77,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
             .boxed(),
         Row::<u64>::new("max-items", Scope::Set(|values, max| values.max_items = Some(max)))
             .file(|_, c| {
-                c.server.engine.max_items = None;
+                c.engine.max_items = None;
                 c.limits.max_items.take()
             })
             .boxed(),
@@ -96,7 +95,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
             Scope::Node(|node, span| node.engine().set_fsync_interval(span).map_err(Error::from_engine)),
         )
         // The mode of the running engine counts, because a new mode needs a restart.
-        .file(|node, c| node.fsync_interval().and(Some(take(&mut c.server.engine.fsync_interval))))
+        .file(|node, c| node.fsync_interval().and(Some(take(&mut c.engine.fsync_interval))))
         .redis("fsync-interval", fsync_interval)
         .http("fsync_interval", json!("50ms"), |node, value| fsync_interval(node, &typed::<String>(value)?))
         .boxed(),
@@ -125,7 +124,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
                 Ok(())
             }),
         )
-        .file(|_, c| Some(c.server.access.rate_limit.take().unwrap_or(0)))
+        .file(|_, c| Some(c.access.rate_limit.take().unwrap_or(0)))
         .redis("rate-limit", |_, text| {
             let wrong = |_| Error::invalid("argument must be requests per second; 0 is no limit");
             text.parse().map(Some).map_err(wrong)
@@ -133,7 +132,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
         .http("rate_limit", json!(1000), |_, value| typed(value).map(Some))
         .boxed(),
         Row::<String>::new("log-level", Scope::Node(|node, level| node.live().set_log_level(&level)))
-            .file(|_, c| Some(c.server.log.level.take().unwrap_or_else(default_log_level)))
+            .file(|_, c| Some(c.log.level.take().unwrap_or_else(default_log_level)))
             .redis("log-level", |_, text| log_level(text))
             .redis("loglevel", |_, text| {
                 let what =

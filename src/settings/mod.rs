@@ -17,9 +17,10 @@ mod table;
 mod tests;
 mod values;
 
+pub use self::table::Config;
 pub(crate) use self::{
     parts::{Bind, RedisFiles, RedisServer, UserSettings},
     resolve::by_flag,
-    table::{Config, ROWS},
+    table::ROWS,
     values::{FsyncFlag, Limit, parse_port},
 };

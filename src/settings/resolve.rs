@@ -1,6 +1,9 @@
 //! The rules that involve several settings: defaults that depend on other values, and combinations that are refused.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use clap::ArgMatches;
 use emberkeep_client::Address;
@@ -10,10 +13,12 @@ use super::{
     table::{Config, Inputs, ROWS, read},
 };
 use crate::{
-    config::{RespSettings, TlsFiles, memory::MemoryLimit},
+    config::{PeerSettings, RespSettings, TlsFiles, memory::MemoryLimit},
+    name,
     node::{
         Fsync, Scope, Settings, TierSettings,
         error::{Error, Result},
+        role::TWO_ARE_NO_SET,
         set_settings::{DERIVED_PERCENT, NO_LIMIT, Values},
     },
 };
@@ -39,51 +44,82 @@ impl Config {
     /// `InvalidArgument`, with the flag and its valid values.
     pub(crate) fn from_flags(matches: &ArgMatches) -> Result<Config> {
         let (mut config, inputs) = read(matches);
-        config.server.tls = inputs.tls()?;
+        config.tls = inputs.tls()?;
         config.resolve_ports(&inputs, matches.contains_id("port"))?;
         config.resolve_peers(&inputs)?;
         config.resolve_limits(&inputs)?;
         config.resolve_engine(&inputs)?;
         // A password can be removed while the server runs, which must not open it to the network.
-        config.is_protected =
-            config.users != UserSettings::default() && !config.server.access.insecure_no_auth;
-        let open_to =
-            if config.is_protected { Ipv4Addr::LOCALHOST.into() } else { config.server.listen.ip() };
-        config.server.validate_for(open_to).map_err(by_flag)?;
-        config.tier = inputs.tier(&config.server.engine).map_err(by_flag)?;
+        config.is_protected = config.users != UserSettings::default() && !config.access.insecure_no_auth;
+        let open_to = if config.is_protected { Ipv4Addr::LOCALHOST.into() } else { config.listen.ip() };
+        config.validate(open_to).map_err(by_flag)?;
+        config.tier = inputs.tier(&config.engine).map_err(by_flag)?;
         Ok(config)
     }
 
-    /// Returns the defaults, with these public settings of the Redis port.
-    pub(crate) fn with_resp(resp: RespSettings) -> Config {
-        let mut config = Config::default();
-        config.server.resp = Some(resp);
-        config
+    /// Returns the defaults, with these settings of the Redis port.
+    pub fn with_resp(resp: RespSettings) -> Config {
+        Config { resp: Some(resp), ..Config::default() }
+    }
+
+    /// Checks all settings. Clients without a password could come through the address `bind`.
+    fn validate(&self, bind: IpAddr) -> Result<()> {
+        let has_key = self.access.operator_key()?.is_some();
+        if !bind.is_loopback() && !self.access.insecure_no_auth && !has_key {
+            return Err(Error::invalid(format!(
+                "other machines could read and write the cache without a key; set one with --admin-key-file \
+                 or {}, or use --bind 127.0.0.1, or --insecure-no-auth if the network is trusted, bind={}",
+                name::ENV_ADMIN_KEY,
+                bind
+            )));
+        }
+        if self.access.insecure_no_auth && has_key {
+            return Err(Error::invalid(
+                "--insecure-no-auth turns authentication off, but there is an admin key: leave out one",
+            ));
+        }
+        self.http.validate()?;
+        let PeerSettings { members, node_id, .. } = &self.peers;
+        if members.len() == 1 {
+            return Err(Error::invalid(TWO_ARE_NO_SET));
+        }
+        if !members.is_empty() && !matches!(self.engine.fsync, Fsync::Always | Fsync::Off) {
+            return Err(Error::invalid("a replica set needs --fsync always, the default: leave out --fsync"));
+        }
+        let is_name = |name: &str| {
+            (1..=64).contains(&name.len())
+                && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+                && !name.starts_with('.')
+        };
+        let sentinel_name = self.resp.as_ref().map(|resp| &resp.sentinel_name);
+        for (flag, name) in [("--node-id", node_id.as_ref()), ("--sentinel-name", sentinel_name)] {
+            if let Some(name) = name.filter(|name| !is_name(name)) {
+                let what = "takes up to 64 letters, digits, dots, dashes and underscores";
+                return Err(Error::invalid(format!("{flag} {what}, got={name:?}")));
+            }
+        }
+        self.engine.validate().map_err(Error::from_engine)
     }
 
     fn resolve_ports(&mut self, inputs: &Inputs, has_http_port: bool) -> Result<()> {
-        let server = &mut self.server;
         // Clients would write to another program without noticing. Further servers on one machine may give only `--port`.
-        server.resp.iter_mut().for_each(|resp| resp.required = !has_http_port);
+        self.resp.iter_mut().for_each(|resp| resp.required = !has_http_port);
         if self.binds.is_empty() {
-            self.binds.push(Bind { address: server.listen.ip(), is_optional: false });
+            self.binds.push(Bind { address: self.listen.ip(), is_optional: false });
         }
         self.binds = Bind::ordered(std::mem::take(&mut self.binds));
-        server.listen.set_ip(self.binds[0].address);
+        self.listen.set_ip(self.binds[0].address);
         if let Some(port) = inputs.resp_port {
             self.has_resp_port = port.is_some();
             let port = port.or(self.unix_socket.as_ref().map(|_| 0));
-            server.resp = server.resp.take().zip(port).map(|(resp, port)| RespSettings {
-                port,
-                required: true,
-                ..resp
-            });
+            self.resp =
+                self.resp.take().zip(port).map(|(resp, port)| RespSettings { port, required: true, ..resp });
         }
         let off = |flag| Error::invalid(format!("{flag} has no meaning with --resp-port off: leave out one"));
         if let Some(threads) = inputs.resp_threads {
-            server.resp.as_mut().ok_or_else(|| off("--resp-threads"))?.threads = threads.into();
+            self.resp.as_mut().ok_or_else(|| off("--resp-threads"))?.threads = threads.into();
         }
-        if self.sentinel_port.is_some() && server.resp.is_none() {
+        if self.sentinel_port.is_some() && self.resp.is_none() {
             return Err(off("--sentinel-port"));
         }
         if self.sentinel_no_auth && self.sentinel_port.is_none() {
@@ -93,8 +129,8 @@ impl Config {
         }
         if let Some(port) = self.primary_port {
             let resp =
-                server.resp.as_mut().filter(|_| self.has_resp_port).ok_or_else(|| off("--primary-port"))?;
-            if [0, resp.port, server.listen.port()].contains(&port) || self.sentinel_port == Some(port) {
+                self.resp.as_mut().filter(|_| self.has_resp_port).ok_or_else(|| off("--primary-port"))?;
+            if [0, resp.port, self.listen.port()].contains(&port) || self.sentinel_port == Some(port) {
                 return Err(Error::invalid(format!(
                     "--primary-port needs a fixed port of its own, got={port}"
                 )));
@@ -106,8 +142,7 @@ impl Config {
 
     /// Gives the engine the limits and the policy of new data. Existing data may replace them.
     fn resolve_limits(&mut self, inputs: &Inputs) -> Result<()> {
-        let server = &mut self.server;
-        let keeps_log_in_memory = server.engine.fsync == Fsync::Off && !server.peers.members.is_empty();
+        let keeps_log_in_memory = self.engine.fsync == Fsync::Off && !self.peers.members.is_empty();
         let derived =
             MemoryLimit::Percent(if keeps_log_in_memory { DERIVED_PERCENT / 3 } else { DERIVED_PERCENT });
         let given = inputs.max_memory.map(MemoryLimit::bytes).transpose()?;
@@ -118,14 +153,14 @@ impl Config {
             notifications: None,
             derived_bytes: derived.bytes().unwrap_or(Some(UNKNOWN_MEMORY_LIMIT)),
         };
-        self.limits.write_to(&mut server.engine, &mut Scope::default());
-        server.memory_percent = inputs.max_memory.unwrap_or(derived).percent();
-        server.has_derived_limit = given.is_none();
+        self.limits.write_to(&mut self.engine, &mut Scope::default());
+        self.memory_percent = inputs.max_memory.unwrap_or(derived).percent();
+        self.has_derived_limit = given.is_none();
         Ok(())
     }
 
     fn resolve_engine(&mut self, inputs: &Inputs) -> Result<()> {
-        let engine = &mut self.server.engine;
+        let engine = &mut self.engine;
         let resident = inputs.resident_bytes()?;
         if let Some(resident) = resident {
             // Otherwise snapshots would write many times more than the log.
@@ -147,7 +182,7 @@ impl Config {
     }
 
     fn resolve_peers(&mut self, inputs: &Inputs) -> Result<()> {
-        let (peers, data_dir) = (&mut self.server.peers, &mut self.server.engine.data_dir);
+        let (peers, data_dir) = (&mut self.peers, &mut self.engine.data_dir);
         if peers.discard_after.is_some() && peers.replica_of.is_none() {
             return Err(Error::invalid("--discard-after needs --replica-of"));
         }
@@ -162,7 +197,7 @@ impl Config {
             data_dir.clone_from(dir);
         } else if !peers.members.is_empty() || peers.join.is_some() {
             // Nodes that start in the same working directory need data directories of their own.
-            data_dir.push(peers.node_id.clone().unwrap_or_else(|| self.server.listen.port().to_string()));
+            data_dir.push(peers.node_id.clone().unwrap_or_else(|| self.listen.port().to_string()));
         }
         Ok(())
     }
@@ -236,6 +271,16 @@ pub(crate) fn by_flag(error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_public_address_without_a_key_needs_insecure_no_auth() {
+        let (mut config, public) = (Config::default(), Ipv4Addr::UNSPECIFIED.into());
+        config.validate(config.listen.ip()).unwrap();
+        let error = config.validate(public).unwrap_err();
+        assert!(error.detail().contains("--insecure-no-auth"), "{error}");
+        config.access.insecure_no_auth = true;
+        config.validate(public).unwrap();
+    }
 
     #[test]
     fn a_numbered_host_names_its_set_and_the_first_node() {

@@ -133,7 +133,7 @@ macro_rules! settings {
     (@option $value:literal) => { Some($value) };
     (
         $(#[$about:meta])*
-        struct Config { $($(#[$doc:meta])* $own:ident: $own_type:ty = $own_default:expr,)* }
+        struct Config { $($(#[$doc:meta])* $vis:vis $own:ident: $own_type:ty = $own_default:expr,)* }
         $(
             $(#[doc = $help:literal])+
             $section:ident $name:literal $($value_name:literal)? $(.$method:ident($($argument:expr),*))*, $parser:expr
@@ -144,9 +144,9 @@ macro_rules! settings {
     ) => {
         $(#[$about])*
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub(crate) struct Config {
-            $($(#[$doc])* pub $own: $own_type,)*
-            $($(pub $field: $field_type,)*)*
+        pub struct Config {
+            $($(#[$doc])* $vis $own: $own_type,)*
+            $($(pub(crate) $field: $field_type,)*)*
         }
 
         impl Default for Config {

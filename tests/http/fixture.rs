@@ -9,10 +9,10 @@ use std::{
 };
 
 use emberkeep::{
-    config::ServerSettings,
     http,
     net::budget::Budget,
     node::{Node, Opening, error::Error},
+    settings::Config,
 };
 use emberkeep_storage::Components;
 use tempfile::TempDir;
@@ -44,12 +44,12 @@ impl Server {
     }
 
     /// A server with other settings.
-    pub fn with(change: impl FnOnce(&mut ServerSettings)) -> Server {
+    pub fn with(change: impl FnOnce(&mut Config)) -> Server {
         Server::over(tempfile::tempdir().unwrap(), change)
     }
 
     /// A server over a directory that may contain data.
-    pub fn over(dir: TempDir, change: impl FnOnce(&mut ServerSettings)) -> Server {
+    pub fn over(dir: TempDir, change: impl FnOnce(&mut Config)) -> Server {
         Server::on(dir, || Components::os().unwrap(), change)
     }
 
@@ -57,10 +57,10 @@ impl Server {
     pub fn on(
         dir: TempDir,
         components: impl FnOnce() -> Components + Send + 'static,
-        change: impl FnOnce(&mut ServerSettings),
+        change: impl FnOnce(&mut Config),
     ) -> Server {
         budget::reserve(1);
-        let mut settings = ServerSettings::default();
+        let mut settings = Config::default();
         settings.engine.data_dir = dir.path().join("data");
         settings.engine.max_value_bytes = VALUE_MAX;
         settings.engine.max_key_bytes = KEY_MAX;

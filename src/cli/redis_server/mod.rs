@@ -101,7 +101,7 @@ fn start(arguments: &[OsString], settings_of: SettingsOf) -> Result<(), Failed> 
         };
         return Ok(start_again(arguments, copy, logfile.as_deref(), detaches).map_err(failed)?);
     }
-    observe::init_log(&config.server.log).map_err(Failed::usage)?;
+    observe::init_log(&config.log).map_err(Failed::usage)?;
     if !without_effect.is_empty() {
         tracing::warn!("these directives have no effect here: {}", Vec::from_iter(without_effect).join(" "));
     }

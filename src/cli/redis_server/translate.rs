@@ -70,14 +70,13 @@ pub(super) fn translate(directives: &Directives, settings_of: SettingsOf) -> Res
     let mut config = settings_of(
         [PRODUCT.to_owned()].into_iter().chain(flags.arguments.into_values()).map(OsString::from).collect(),
     )?;
-    let peers = &config.server.peers;
+    let peers = &config.peers;
     if http_port.is_none()
         && (!peers.members.is_empty() || peers.join.is_some() || peers.replica_of.is_some())
     {
         return Err(Error::invalid("nodes talk to each other over HTTP: add http-port"));
     }
-    if let (Some(resp), Some(max)) = (&mut config.server.resp, directives.number::<NonZeroU32>("maxclients")?)
-    {
+    if let (Some(resp), Some(max)) = (&mut config.resp, directives.number::<NonZeroU32>("maxclients")?) {
         resp.connections_max = max.get() as usize;
     }
     let mut redis_conf = RedisConf { renames: directives.renames.clone(), ..RedisConf::default() };

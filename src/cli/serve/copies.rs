@@ -19,7 +19,6 @@ use tokio::time::timeout;
 
 use crate::{
     cli::peers::{find_successor, is_own},
-    config::ServerSettings,
     node::{
         Node, Opening, Topology,
         error::{Error, Result},
@@ -37,6 +36,7 @@ use crate::{
         follower::{Status, last_in_common},
         peer::Peer,
     },
+    settings::Config,
     tool,
 };
 
@@ -48,7 +48,7 @@ type Opened = (Node, Option<Start>);
 
 /// A server that listens, and has not opened its data yet.
 pub(super) struct Startup<'a> {
-    pub settings: &'a ServerSettings,
+    pub settings: &'a Config,
     pub http: &'a TcpListener,
     pub resp: Option<&'a TcpListener>,
     pub key: Option<&'a PeerKey>,

@@ -34,7 +34,7 @@ const MEMORY_ONLY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// # Errors
 /// `Unsupported` if a node that this one knows runs a release that could not read the data afterwards.
 pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<&PeerKey>) -> Result<()> {
-    let (engine, peers) = (&config.server.engine, &config.server.peers);
+    let (engine, peers) = (&config.engine, &config.peers);
     // The engine reports a MANIFEST that cannot be read.
     let Ok(Some((manifest, _))) = ManifestStore::load(vfs, &engine.data_dir) else { return Ok(()) };
     let version = manifest.current().format_version();

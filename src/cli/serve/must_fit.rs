@@ -13,16 +13,15 @@ use crate::{
 
 /// Returns the condition under which this startup must not evict.
 pub(super) fn condition(config: &Config, is_member: bool, vfs: &dyn Vfs) -> Result<Option<MustFit>> {
-    let (settings, flags) = (&config.server, &config.limits);
-    if settings.engine.fsync == Fsync::Off || settings.peers.replica_of.is_some() {
+    let flags = &config.limits;
+    if config.engine.fsync == Fsync::Off || config.peers.replica_of.is_some() {
         return Ok(None);
     }
     if flags.max_bytes.or(flags.max_items).is_none() {
         // The operator has not chosen the derived limit.
         return Ok(Some(|stored, _| has_no_stored_limits(stored)));
     }
-    if flags.eviction.is_some() || is_member || Decision::load(vfs, &settings.engine.data_dir)?.has_followed()
-    {
+    if flags.eviction.is_some() || is_member || Decision::load(vfs, &config.engine.data_dir)?.has_followed() {
         return Ok(None);
     }
     // This copy is a restored backup, whose server may never have evicted.

@@ -47,20 +47,19 @@ impl Transient {
 
 impl Sockets {
     pub fn open(config: &Config, transient: &mut Transient) -> Result<Sockets> {
-        let settings = &config.server;
         let (on, mode) = (|port, flag| listen(config, port, flag), config.redis_server.as_ref());
         let port = |port, flag| on(port, flag).map(|tcp| Listeners { tcp, ..Listeners::default() });
         let [http_flag, redis_flag] =
             if mode.is_some() { ["--http-port", "--port"] } else { ["--port", "--resp-port"] };
         let http = mode
             .is_none_or(|mode| mode.has_http)
-            .then(|| port(settings.listen.port(), http_flag))
+            .then(|| port(config.listen.port(), http_flag))
             .transpose()?;
         let (mut redis, mut places) = (Listeners::default(), Vec::new());
         let mut refusal = None;
-        if let Some(resp) = settings.resp.as_ref().filter(|_| config.has_resp_port) {
+        if let Some(resp) = config.resp.as_ref().filter(|_| config.has_resp_port) {
             match on(resp.port, redis_flag) {
-                Err(_) if http.is_some() && resp.port != 0 && resp.port == settings.listen.port() => {
+                Err(_) if http.is_some() && resp.port != 0 && resp.port == config.listen.port() => {
                     let why = format!(
                         "{http_flag} is for HTTP, which has taken port {}: {redis_flag} is for the Redis protocol",
                         resp.port

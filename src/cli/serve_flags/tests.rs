@@ -12,26 +12,33 @@ use super::{
     *,
 };
 use crate::{
-    config::ServerSettings,
     node::{Codec, Eviction, Fsync, error::Error},
+    settings::{Bind, Config},
 };
 
-fn settings(argv: &[&str]) -> Result<ServerSettings> {
+fn settings(argv: &[&str]) -> Result<Config> {
     let argv = std::iter::once("emberkeep").chain(argv.iter().copied()).map(Into::into);
     let args = Args::try_parse_from(super::super::argv::normalised(argv))
         .map_err(|e| Error::invalid(e.to_string()))?;
     match args.command {
-        Some(Command::Serve(flags)) => flags.config().map(|config| config.server),
-        None => args.serve.config().map(|config| config.server),
+        Some(Command::Serve(flags)) => flags.config(),
+        None => args.serve.config(),
         Some(other) => panic!("no flags of `serve`: {other:?}"),
     }
 }
 
 #[test]
 fn no_flags_mean_the_defaults() {
-    let mut store =
-        ServerSettings { memory_percent: Some(60), has_derived_limit: true, ..ServerSettings::default() };
+    let mut store = Config {
+        memory_percent: Some(60),
+        has_derived_limit: true,
+        binds: vec![Bind { address: [127, 0, 0, 1].into(), is_optional: false }],
+        checkpoint_interval: Some(Duration::from_secs(3600)),
+        ..Config::default()
+    };
+    store.resp.as_mut().unwrap().required = true;
     store.engine.max_bytes = crate::system::allowed_memory().map(|allowed| allowed.bytes / 100 * 60);
+    store.limits.derived_bytes = store.engine.max_bytes;
     store.engine.eviction = Eviction::NoEviction;
     assert_eq!(settings(&[]).unwrap(), store);
     assert_eq!(settings(&["serve"]).unwrap(), store);

@@ -110,7 +110,7 @@ pub(crate) fn serve_sentinel(
     if !node.is_member() {
         tracing::warn!("--sentinel-port names no primary, because this node is in no replica set");
     }
-    config.server.resp.get_or_insert_default().threads = 1;
+    config.resp.get_or_insert_default().threads = 1;
     serve_as(true, (listener, Vec::new()), node, requests, (config, RedisConf::default()), tls, None)
         .map(|(port, _)| port)
 }

@@ -31,7 +31,7 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         let started = config(&dir, flags);
         let options = (started.limits.clone(), OpenOptions::default().tier(started.tier.clone()));
-        let (settings, components) = (started.server.engine.clone(), Components::os().unwrap());
+        let (settings, components) = (started.engine.clone(), Components::os().unwrap());
         let node = Node::open_with_options(settings, options, components, Opening::Primary, &|_| ()).unwrap();
         node.engine().set_checkpoint_interval(started.checkpoint_interval);
         Server { node, last: started.clone(), started, dir }

@@ -26,8 +26,8 @@ use serde_json::{Value, json};
 pub use self::{judge::judge, probe::SyncTimes};
 pub(crate) use self::{judge::judge_without_disks, tier::judge_with_tier};
 use crate::{
-    config::ServerSettings,
     node::Fsync,
+    settings::Config,
     system::{self, Allowed, host},
 };
 
@@ -120,7 +120,7 @@ pub struct Check {
 }
 
 /// Examines the machine. `open_files`: the number that a process may have, and the number that the server needs.
-pub fn facts(settings: &ServerSettings, open_files: (usize, usize)) -> Facts {
+pub fn facts(settings: &Config, open_files: (usize, usize)) -> Facts {
     let engine = &settings.engine;
     let above = engine.data_dir.ancestors().find(|dir| dir.is_dir());
     let dir = above.unwrap_or(Path::new(".")).to_owned();
