@@ -7,10 +7,10 @@ use std::{
 };
 
 use emberkeep::{
-    config::RespSettings,
     net::budget::Budget,
     node::{Node, Opening},
     resp,
+    settings::Config,
 };
 use emberkeep_client::Connection;
 use emberkeep_storage::{Components, Fsync, Settings, sim::disk::SimDisk};
@@ -41,7 +41,8 @@ fn listen(settings: Settings, components: Components) -> SocketAddr {
     // The server runs until the process ends.
     let requests = Arc::new(Budget::new(512 << 20));
     std::mem::forget(
-        resp::serve(listener, node, requests, RespSettings::default(), None).expect("threads can be started"),
+        resp::serve(listener.into(), node, requests, Config::default(), Default::default())
+            .expect("threads can be started"),
     );
     address
 }

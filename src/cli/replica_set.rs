@@ -27,7 +27,7 @@ use crate::{
     replica_set::{
         Sockets,
         bootstrap::{Hello, form, rejoin},
-        driver::{Driver, Options, Start},
+        driver::{Driver, Start},
         healing::{DamagedMember, Healing},
         identity::memory_only_id,
         members::Members,
@@ -180,7 +180,7 @@ pub(super) fn take_seat(
         }
     };
     let ((of, format), founds) = (source.unzip(), is_founder.then(|| members.clone()));
-    Ok(Some(Seat { opening: Opening::Member(of), start: Start { hello, me, founds }, format }))
+    Ok(Some(Seat { opening: Opening::Member(of), start: Start::new(hello, me, founds), format }))
 }
 
 /// Tells the log, the supervisor and the clients why the startup waits for other members.
@@ -244,13 +244,13 @@ pub(super) fn heal(
 /// `Io` if the votes of this node cannot be read, or do not fit its data.
 pub(super) fn take_part(
     node: &Arc<Node>,
-    (start, options): (Start, Options),
+    start: Start,
     key: Option<PeerKey>,
     loading: &http::Loading,
 ) -> Result<(Driver, Arc<Members>)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot take part in the replica set: {e}"));
     node.greeting().copy(&loading.greeting);
-    let driver = Driver::start_with(node, key, start, options).map_err(failed)?;
+    let driver = Driver::start(node, key, start).map_err(failed)?;
     let members = driver.members();
     Ok((driver, Arc::new(members)))
 }

@@ -60,11 +60,11 @@ use crate::{
     },
     observe::{self, startup},
     replica_set::{
-        driver::{Driver, Options, Start},
+        driver::{Driver, Start},
         healing::open_checked,
     },
     replication::{link, messages},
-    resp::{self, EarlyClient, LoadState, RedisConf},
+    resp::{self, EarlyClient, LoadState, PortOptions, RedisConf},
     settings::Config,
 };
 
@@ -207,7 +207,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
         messages::start(node.clone(), key.clone()).map_err(no_threads)?;
     }
-    let options = Options {
+    let seat = seat.map(|seat| Start {
         timing: config.timing,
         peers: config.peers.members.clone(),
         redeliver: config.redeliver.clone(),
@@ -216,13 +216,13 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             .as_ref()
             .and_then(|listener| listener.local_addr().ok())
             .map(|at| at.port()),
-    };
+        ..seat
+    });
     node.replication().read_index.set_level(config.read_level);
     if config.allows_one && seat.is_some() {
         node.replication().leader_lease().allow_one();
     }
-    let member =
-        seat.map(|seat| replica_set::take_part(&node, (seat, options), key.clone(), &loading)).transpose()?;
+    let member = seat.map(|seat| replica_set::take_part(&node, seat, key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
     node.load_access_state();
     let keeping = runtime.spawn(node.clone().keep_access_state().boxed());
@@ -247,7 +247,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             config.peers.replace_after,
         )
     });
-    let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)? };
+    let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)?, tunnels: None };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(config.autoscale.clone()));
     node.access().configure_users(users, peers::is_secret(key.as_ref()))?;
     if key.is_some() && !peers::is_secret(key.as_ref()) {
@@ -345,7 +345,7 @@ fn answer_while_recovering(
     let answer = || {
         let mut ports = Vec::new();
         if let Some(http) = &sockets.http {
-            ports.push(http::serve_recovering_on(
+            ports.push(http::serve_recovering(
                 http.try_clone()?,
                 config.http.clone(),
                 loading.clone(),
@@ -355,7 +355,7 @@ fn answer_while_recovering(
         }
         if let (Some(redis), Some(settings)) = (&sockets.redis, &config.resp) {
             let delay = if config.redis_server.is_some() { LOADING_AFTER } else { Duration::ZERO };
-            ports.push(resp::serve_loading_on(
+            ports.push(resp::serve_loading(
                 Listeners { delay, ..redis.try_clone()? },
                 (settings.clone(), redis_conf.renames.clone()),
                 Some(load_state.clone()),
@@ -363,7 +363,7 @@ fn answer_while_recovering(
             )?);
             if let Some(sentinel) = &sockets.sentinel {
                 let settings = (settings.clone(), Default::default());
-                ports.push(resp::serve_loading_on(sentinel.try_clone()?, settings, None, tls.cloned())?);
+                ports.push(resp::serve_loading(sentinel.try_clone()?, settings, None, tls.cloned())?);
             }
         }
         Ok(ports)
@@ -401,7 +401,7 @@ async fn serve(
     (Sockets { http, redis, redis_line, sentinel }, early): (Sockets, Vec<EarlyClient>),
     node: &Arc<Node>,
     (config, redis_conf): (Config, RedisConf),
-    (key, others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
+    (key, mut others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
     tls: Option<Arc<Tls>>,
     mut signals: Signals,
 ) -> Result<(Vec<Jobs>, bool)> {
@@ -411,18 +411,13 @@ async fn serve(
     let mut stop_requests = node.stop_requests.subscribe();
 
     let redis_threads = config.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
-    let (mut ports, mut tunnels) = (Vec::new(), None);
+    let mut ports = Vec::new();
     if let Some(listener) = redis {
-        let (port, acceptor) = resp::serve_with(
-            (listener, early),
-            node.clone(),
-            requests.clone(),
-            (config.clone(), redis_conf),
-            tls.clone(),
-            key.clone(),
-        )?;
+        let options = PortOptions { redis_conf, early, tls: tls.clone(), peer_key: key.clone() };
+        let (port, acceptor) =
+            resp::serve(listener, node.clone(), requests.clone(), config.clone(), options)?;
         ports.push(port);
-        tunnels = Some(acceptor);
+        others.tunnels = Some(acceptor);
     }
     if let Some(listener) = sentinel {
         ports.push(resp::serve_sentinel(
@@ -434,17 +429,9 @@ async fn serve(
         )?);
     }
     if let Some(listener) = http {
-        ports.push(http::serve_with(
-            listener,
-            node.clone(),
-            requests,
-            (config.http.clone(), config.idle_timeout),
-            key,
-            tls,
-            (others, tunnels),
-        )?);
+        ports.push(http::serve(listener, node.clone(), requests, config.http.clone(), key, tls, others)?);
     }
-    let mut block = startup::block_with(
+    let mut block = startup::block(
         node,
         address,
         config.tls.is_some(),

@@ -142,9 +142,11 @@ pub(crate) fn threads_on(cores: usize) -> usize {
 pub struct HttpSettings {
     /// Threads that serve connections, at least 1. Default: one per core.
     pub threads: usize,
-    /// From a connection's start, or the end of a reply, until the next request's headers are
-    /// complete; then the connection is closed. After a reply the binary uses `--idle-timeout`. Default 10 s.
+    /// From a connection's start until the headers of its first request are complete; then it is closed. Default 10 s.
     pub header_deadline: Duration,
+    /// From the end of a reply until the next request's headers are complete; then the connection is closed. Default 75 s:
+    /// common load balancers close a connection after 60 s, and must do so before the server does.
+    pub idle_timeout: Duration,
     /// Until a request's body is complete; then 408. Default 30 s.
     pub body_deadline: Duration,
     /// Until the reply begins; then 504 for a write, 503 for a read. Default 60 s.
@@ -175,6 +177,7 @@ impl Default for HttpSettings {
         HttpSettings {
             threads: thread::available_parallelism().map_or(1, usize::from),
             header_deadline: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(75),
             body_deadline: Duration::from_secs(30),
             request_deadline: Duration::from_secs(60),
             export_deadline: Duration::from_secs(600),

@@ -27,7 +27,7 @@ mod routes;
 mod server;
 mod ui;
 
-use std::{net::TcpListener, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use emberkeep_client::PeerKey;
 use futures_util::FutureExt;
@@ -36,7 +36,6 @@ use tower::{ServiceBuilder, service_fn};
 
 #[doc(hidden)]
 pub use self::grpc::read_calls;
-pub(crate) use self::server::recovering::serve_recovering_on;
 pub use self::{admin::probes::Loading, api::key, server::recovering::serve_recovering};
 use self::{
     endpoint::{Endpoint, Handler},
@@ -92,12 +91,14 @@ impl App {
 }
 
 /// The parts that answer other nodes.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Others {
     /// Answers members of the same replica set, if this node is in one.
     pub members: Option<Arc<Members>>,
     /// Answers nodes of other sets.
     pub cluster: Option<Arc<Cluster>>,
+    /// Takes the Redis clients that other members pass on.
+    pub tunnels: Option<Acceptor>,
 }
 
 /// Serves HTTP on `listener` until [`Port::stop`]. `requests` is the memory budget for large requests. Other nodes prove that
@@ -106,27 +107,13 @@ pub struct Others {
 /// # Errors
 /// `Io` if no thread can be started.
 pub fn serve(
-    listener: TcpListener,
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
     settings: HttpSettings,
     peer_key: Option<PeerKey>,
     tls: Option<Arc<Tls>>,
-    others: Others,
-) -> Result<Port> {
-    let idle_timeout = settings.header_deadline;
-    serve_with(listener.into(), node, requests, (settings, idle_timeout), peer_key, tls, (others, None))
-}
-
-/// Serves HTTP like [`serve`], and closes a connection that has no next request within `idle_timeout`.
-pub(crate) fn serve_with(
-    listener: Listeners,
-    node: Arc<Node>,
-    requests: Arc<Budget>,
-    (settings, idle_timeout): (HttpSettings, Duration),
-    peer_key: Option<PeerKey>,
-    tls: Option<Arc<Tls>>,
-    (Others { members, cluster }, tunnels): (Others, Option<Acceptor>),
+    Others { members, cluster, tunnels }: Others,
 ) -> Result<Port> {
     let failed = |e| Error::new(Code::Io, format!("cannot serve HTTP: {e}"));
     let budgets = (requests.clone(), Budget::new(settings.inflated_bytes_max));
@@ -147,7 +134,7 @@ pub(crate) fn serve_with(
         cluster,
         tunnels,
     });
-    Http { edge: app.edge.clone(), routers: Box::new(move || routers(&app)), settings, idle_timeout, tls }
+    Http { edge: app.edge.clone(), routers: Box::new(move || routers(&app)), settings, tls }
         .serve(listener)
         .map_err(failed)
 }

@@ -28,7 +28,7 @@ const BACKLOG: i32 = 1024;
 const LOCAL: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 #[derive(Debug, Default)]
-pub(crate) struct Listeners {
+pub struct Listeners {
     /// Sockets that use TLS if the port has it.
     pub tcp: Vec<TcpListener>,
     /// Sockets that never use TLS, like the Unix socket.

@@ -32,14 +32,14 @@ const REFUSAL_LEN_MAX: usize = 4 << 10;
 
 /// Where a tunnel comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
+pub struct Origin {
     pub client: SocketAddr,
     /// The id of the member that relays the client. `None` for a plain replica.
     pub member: Option<u64>,
 }
 
 /// Hands a tunnel that the HTTP port has accepted to the Redis port.
-pub(crate) type Acceptor = Box<dyn Fn(Stream, Origin) + Send + Sync>;
+pub type Acceptor = Box<dyn Fn(Stream, Origin) + Send + Sync>;
 
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 

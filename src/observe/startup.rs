@@ -17,21 +17,9 @@ use crate::{
     system,
 };
 
-/// The block, with a line break at its end. `memory_percent`: the memory limit if it is a share. `redis`: where the Redis
-/// protocol is served, or why it is not. `redis_threads`: the number of its threads.
-pub fn block(
-    node: &Node,
-    address: SocketAddr,
-    is_encrypted: bool,
-    redis: &str,
-    redis_threads: Option<usize>,
-    memory_percent: Option<u8>,
-) -> String {
-    block_with(node, Some(address), is_encrypted, redis, (redis_threads, None), memory_percent)
-}
-
-/// As [`block`], also with the number of HTTP threads. Without an address, HTTP is off.
-pub(crate) fn block_with(
+/// The block, with a line break at its end. Without an `address`, HTTP is off. `redis`: where the Redis protocol is served, or why it
+/// is not. `memory_percent`: the memory limit if it is a share.
+pub(crate) fn block(
     node: &Node,
     address: Option<SocketAddr>,
     is_encrypted: bool,

@@ -58,18 +58,13 @@ pub struct Driver {
 
 /// How this node takes part in its set.
 #[derive(Clone, Debug)]
-pub struct Start {
+pub(crate) struct Start {
     /// This node's description of itself.
     pub hello: Hello,
     /// This node, as the others know it.
     pub me: Member,
     /// The members, if this node founds the set.
     pub founds: Option<BTreeMap<u64, Member>>,
-}
-
-/// What the flags add to a [`Start`].
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Options {
     pub timing: Timing,
     /// Where to look for members that do not answer.
     pub peers: Vec<Address>,
@@ -79,39 +74,35 @@ pub(crate) struct Options {
     pub redeliver: Vec<String>,
 }
 
+impl Start {
+    /// A start with the default flags.
+    pub fn new(hello: Hello, me: Member, founds: Option<BTreeMap<u64, Member>>) -> Start {
+        let (timing, peers, sentinel, redeliver) = Default::default();
+        Start { hello, me, founds, timing, peers, sentinel, redeliver }
+    }
+}
+
 impl Driver {
     /// Starts the member. Its engine was opened as a replica, and has not followed a primary yet.
     ///
     /// # Errors
     /// If the ledger cannot be read, or does not fit the data.
-    pub fn start(node: &Arc<Node>, key: Option<PeerKey>, start: Start) -> io::Result<Driver> {
-        Driver::start_with(node, key, start, Options::default())
-    }
-
-    /// Starts the member with other options than the defaults.
-    pub(crate) fn start_with(
-        node: &Arc<Node>,
-        key: Option<PeerKey>,
-        start: Start,
-        options: Options,
-    ) -> io::Result<Driver> {
+    pub(crate) fn start(node: &Arc<Node>, key: Option<PeerKey>, start: Start) -> io::Result<Driver> {
         let network = Arc::new(Sockets::new(key));
         if node.storage().is_memory_only() {
-            return Driver::start_on(node, start, options, (NoLedger, Found::default()), network);
+            return Driver::start_on(node, start, (NoLedger, Found::default()), network);
         }
         let ledger = open_ledger(node).map_err(|error| io::Error::other(error.detail().to_owned()))?;
-        Driver::start_on(node, start, options, ledger, network)
+        Driver::start_on(node, start, ledger, network)
     }
 
     /// Starts the member with an open ledger, on any network.
     pub(super) fn start_on(
         node: &Arc<Node>,
-        start: Start,
-        Options { timing, peers, sentinel, redeliver }: Options,
+        Start { hello, me, founds, timing, peers, sentinel, redeliver }: Start,
         ledger: (impl ledger::Ledger, Found),
         network: Arc<dyn Network>,
     ) -> io::Result<Driver> {
-        let Start { hello, me, founds } = start;
         // An empty directory is incomplete until it has copied the data.
         node.replication().set_complete(hello.has_data || founds.is_some());
         node.topology().load_recovery_plan().map_err(|error| io::Error::other(error.detail().to_owned()))?;

@@ -99,13 +99,13 @@ impl Server {
         let settings = HttpSettings { threads: 1, ..HttpSettings::default() };
         let listener = TcpListener::bind(at).unwrap();
         let port = http::serve(
-            listener,
+            listener.into(),
             node,
             requests,
             settings,
             key.map(peer_key),
             tls,
-            http::Others { members: members.clone(), cluster: None },
+            http::Others { members: members.clone(), ..Default::default() },
         )
         .unwrap();
         Server { port, members }

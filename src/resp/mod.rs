@@ -49,14 +49,11 @@ mod wire;
 pub(crate) use self::{
     acl::user_rules::define_user,
     command::{admin::numbers::Number, renaming::rename_command},
-    conn::{EarlyClient, LoadState, serve_loading_on, serve_sentinel, serve_with},
+    conn::{EarlyClient, LoadState, PortOptions, serve_loading, serve_sentinel},
     dump::ReadBy,
     dump_file::DumpFile,
     loader::Loader,
     redis_conf::RedisConf,
     renames::Renames,
 };
-pub use self::{
-    conn::{serve, serve_loading},
-    wire::request,
-};
+pub use self::{conn::serve, wire::request};

@@ -43,8 +43,6 @@ use crate::{
     replica_set::timing::Timing,
 };
 
-/// Common load balancers close a connection after 60 s, and must do so before the server does.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// Longer than a restart of a machine takes.
 const REPLACE_AFTER: Duration = Duration::from_secs(300);
 /// A disk that damages files twice a day needs an operator.
@@ -186,7 +184,7 @@ settings! {
     Network "allow-host" "NAME" .list() .validated_as("allow_hosts", ""), text(), set |c, name| c.http.allow_hosts.push(name);
     /// How long an HTTP or gRPC connection may be idle. Keep it above the idle timeout of a load balancer in front of
     /// the server [default: 75s]
-    Network "idle-timeout" "SPAN", parse_idle_timeout, field idle_timeout: Duration = IDLE_TIMEOUT;
+    Network "idle-timeout" "SPAN", parse_idle_timeout, set |c, span| c.http.idle_timeout = span;
     /// Directory of the log and the snapshots [default: ./emberkeep-data]
     Durability "data-dir" "DIR" .common() .parameter("dir"), path(), input data_dir: PathBuf;
     /// When a write is acknowledged [default: always]

@@ -90,7 +90,8 @@ fn an_event_source_gets_its_first_position_as_an_event_and_only_of_a_set_that_ex
 fn an_event_source_is_told_to_retry_while_the_data_is_loaded() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let port = serve_recovering(listener, HttpSettings::default(), Arc::default(), None, None).unwrap();
+    let port =
+        serve_recovering(listener.into(), HttpSettings::default(), Arc::default(), None, None).unwrap();
     let watch = |accept| Client::connect(address).request("GET", "/v1/watch", &[("accept", accept)], b"");
     let reply = watch("text/event-stream");
     assert_eq!(reply.is(200).header("content-type"), Some("text/event-stream"));

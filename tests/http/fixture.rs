@@ -67,6 +67,8 @@ impl Server {
         settings.engine.segment_bytes = 1 << 20;
         settings.engine.checkpoint_bytes = 4 << 20;
         change(&mut settings);
+        // A test that shortens the deadline expects idle connections to end as soon.
+        settings.http.idle_timeout = settings.http.header_deadline;
         let (stop, stopped) = oneshot::channel();
         let (ready, address) = std::sync::mpsc::channel();
         let thread = std::thread::spawn(move || {
@@ -74,9 +76,16 @@ impl Server {
                 Arc::new(Node::open(settings.engine, components(), Opening::Primary, &|_| ()).unwrap());
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let requests = Arc::new(Budget::new(settings.request_bytes_max));
-            let port =
-                http::serve(listener, node.clone(), requests, settings.http, None, None, Default::default())
-                    .unwrap();
+            let port = http::serve(
+                listener.into(),
+                node.clone(),
+                requests,
+                settings.http,
+                None,
+                None,
+                Default::default(),
+            )
+            .unwrap();
             ready.send(port.address()).unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {

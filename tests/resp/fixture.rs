@@ -15,6 +15,7 @@ use emberkeep::{
     net::{budget::Budget, port::Port},
     node::{Node, Opening},
     resp,
+    settings::Config,
 };
 use emberkeep_storage::{Components, Fsync, Settings, sim::clock::SimClock};
 use tempfile::TempDir;
@@ -70,7 +71,8 @@ impl Local {
         let node = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let port = resp::serve(listener, node, Arc::new(Budget::new(request_bytes)), resp, None).unwrap();
+        let (requests, config) = (Arc::new(Budget::new(request_bytes)), Config::with_resp(resp));
+        let (port, _) = resp::serve(listener.into(), node, requests, config, Default::default()).unwrap();
         Local { address, port: Some(port), _dir: None }
     }
 

@@ -30,9 +30,9 @@ pub(super) async fn run(
     thread: &Thread,
     mut stop: Stop,
 ) {
-    let Http { settings, idle_timeout, .. } = &thread.port.0;
-    let keep_alive =
-        &HeaderValue::try_from(format!("timeout={}", idle_timeout.as_secs())).expect("digits are valid");
+    let Http { settings, .. } = &thread.port.0;
+    let keep_alive = &HeaderValue::try_from(format!("timeout={}", settings.idle_timeout.as_secs()))
+        .expect("digits are valid");
     let has_request = Cell::new(false);
     let handler = service_fn(|request: Request<Incoming>| {
         has_request.set(true);
@@ -62,7 +62,7 @@ pub(super) async fn run(
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         // This timeout starts at the end of the last reply.
-        .header_read_timeout(*idle_timeout)
+        .header_read_timeout(settings.idle_timeout)
         .max_header_size(HEADER_BYTES_MAX)
         .serve_connection(Guarded::new(stream, settings), handler)
         .with_upgrades();

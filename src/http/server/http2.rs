@@ -70,7 +70,7 @@ pub(super) async fn run(
     thread: Rc<Thread>,
     mut stop: Stop,
 ) {
-    let Http { settings, idle_timeout, .. } = &thread.port.0;
+    let Http { settings, .. } = &thread.port.0;
     // A stream may be silent for hours, so nothing else would notice a client that has vanished.
     emberkeep_client::probe_when_silent(stream.socket()).ok();
     let io = Guarded::new(stream, settings);
@@ -100,7 +100,7 @@ pub(super) async fn run(
         biased;
         ended = connection.as_mut() => Some(ended),
         () = stop.begun() => None,
-        () = load.is_over(*idle_timeout, settings.stall_deadline) => None,
+        () = load.is_over(settings.idle_timeout, settings.stall_deadline) => None,
         () = load.stays_unused(settings.header_deadline) => None,
     };
     let ended = match ended {

@@ -14,7 +14,7 @@ pub(super) mod recovering;
 mod unread;
 mod unsent;
 
-use std::{io, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, rc::Rc, sync::Arc};
 
 use axum::{
     Router,
@@ -54,8 +54,6 @@ pub(super) struct Http {
     pub routers: Box<dyn Fn() -> Routers + Send + Sync>,
     pub edge: Arc<Edge>,
     pub settings: HttpSettings,
-    /// Closes a connection that has no next request for this long.
-    pub idle_timeout: Duration,
     pub tls: Option<Arc<Tls>>,
 }
 

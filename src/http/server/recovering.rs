@@ -1,6 +1,6 @@
 //! Replies while the data is loaded: 503 with the code `recovering`, except to probes and to nodes that form a replica set.
 
-use std::{future::ready, io, net::TcpListener, sync::Arc, time::Duration};
+use std::{future::ready, io, sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -42,16 +42,6 @@ const HAND_OVER: Duration = Duration::from_millis(100);
 /// # Errors
 /// If the system refuses a thread.
 pub fn serve_recovering(
-    listener: TcpListener,
-    settings: HttpSettings,
-    loading: Arc<Loading>,
-    peer_key: Option<PeerKey>,
-    tls: Option<Arc<Tls>>,
-) -> io::Result<Port> {
-    serve_recovering_on(listener.into(), settings, loading, peer_key, tls)
-}
-
-pub(crate) fn serve_recovering_on(
     listener: Listeners,
     settings: HttpSettings,
     loading: Arc<Loading>,
@@ -72,8 +62,13 @@ pub(crate) fn serve_recovering_on(
         shortcut: router::Shortcut::of(&stack),
         grpc: grpc::router(&stack),
     });
-    let settings = HttpSettings { threads: 1, drain_deadline: HAND_OVER, ..settings };
-    Http { routers, edge: shared, idle_timeout: settings.header_deadline, settings, tls }.serve(listener)
+    let settings = HttpSettings {
+        threads: 1,
+        drain_deadline: HAND_OVER,
+        idle_timeout: settings.header_deadline,
+        ..settings
+    };
+    Http { routers, edge: shared, settings, tls }.serve(listener)
 }
 
 fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request) -> Response {

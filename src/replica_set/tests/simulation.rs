@@ -157,7 +157,7 @@ impl Set {
         let all: BTreeMap<u64, role::Member> = (0..size).map(|at| (id(at), member(at))).collect();
         let start = |at: usize| {
             let hello = Hello { id: id(at), name: at.to_string(), ..Hello::default() };
-            Start { hello, me: member(at), founds: (at == 0).then(|| all.clone()) }
+            Start::new(hello, member(at), (at == 0).then(|| all.clone()))
         };
         let members = (0..size).map(|at| Member::new(at, start(at))).collect();
         Set { random, members, data_set: None, network, lost: None, left: Vec::new(), ending: Vec::new() }

@@ -3,13 +3,7 @@
 //! A client can connect and query the state (`handshake`). `AUTH` waits, because the users are part of the data. When the data is
 //! loaded, the real port takes the connections over (`early`), and runs the requests that have waited.
 
-use std::{
-    io,
-    net::{SocketAddr, TcpListener},
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use tokio::{
     io::AsyncReadExt,
@@ -78,22 +72,9 @@ impl LoadState {
     }
 }
 
-/// Answers that the data is being loaded, until [`Port::stop`], which closes the connections.
-///
-/// # Errors
-/// If the system refuses a thread.
-pub fn serve_loading(
-    listener: TcpListener,
-    settings: RespSettings,
-    tls: Option<Arc<Tls>>,
-) -> io::Result<Port> {
-    let state = LoadState::new(Role::Primary, settings.redis_cluster, None);
-    serve_loading_on(listener.into(), (settings, Renames::default()), Some(state), tls)
-}
-
-/// As [`serve_loading`], but leaves the connections in `state`. Without a state, the first request is refused and ends its
-/// connection, so that a client which knows other nodes asks one of them.
-pub(crate) fn serve_loading_on(
+/// Answers that the data is being loaded, until [`Port::stop`], and leaves the connections in `state`. Without a state, the first
+/// request is refused and ends its connection, so that a client which knows other nodes asks one of them.
+pub(crate) fn serve_loading(
     listener: Listeners,
     (settings, renames): (RespSettings, Renames),
     state: Option<Arc<LoadState>>,

@@ -19,9 +19,9 @@ mod transaction;
 #[cfg(test)]
 mod tests;
 
+pub use self::serve::serve;
 pub(crate) use self::{
     early::EarlyClient,
-    loading::{LoadState, serve_loading_on},
-    serve::{serve_sentinel, serve_with},
+    loading::{LoadState, serve_loading},
+    serve::{PortOptions, serve_sentinel},
 };
-pub use self::{loading::serve_loading, serve::serve};

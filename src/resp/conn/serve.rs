@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     rc::Rc,
     sync::{
         Arc,
@@ -20,7 +20,6 @@ use super::{
     primary_port::{PrimaryPort, kill_after, until_unservable},
 };
 use crate::{
-    config::RespSettings,
     net::{
         budget::Budget,
         listeners::Listeners,
@@ -55,45 +54,30 @@ const SLOTS_POLL: Duration = Duration::from_millis(100);
 /// Connections beyond the limit that can get their error at the same time.
 const TURNED_AWAY_MAX: usize = 32;
 
-/// Serves the Redis protocol on `listener` until [`Port::stop`]. Large requests take their memory from
-/// `requests`.
+/// What the startup has prepared for the port, besides its settings.
+#[derive(Default)]
+pub struct PortOptions {
+    pub(crate) redis_conf: RedisConf,
+    /// The clients that have connected during the load.
+    pub(crate) early: Vec<EarlyClient>,
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) peer_key: Option<PeerKey>,
+}
+
+/// Serves the Redis protocol until [`Port::stop`]. Large requests take their memory from `requests`. `listener` includes the sockets
+/// of `--primary-port`, so that both ports share their subscriptions, tracking and limits.
 ///
 /// # Errors
 /// `Io` if no thread can be started.
 pub fn serve(
-    listener: TcpListener,
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
-    settings: RespSettings,
-    tls: Option<Arc<Tls>>,
-) -> Result<Port> {
-    serve_with(
-        (listener.into(), Vec::new()),
-        node,
-        requests,
-        (Config::with_resp(settings), RedisConf::default()),
-        tls,
-        None,
-    )
-    .map(|(port, _)| port)
-}
-
-/// Serves the Redis protocol like [`serve`], with all settings of the server. `listener` includes the sockets of
-/// `--primary-port`, so that both ports share their subscriptions, tracking and limits. It comes with the clients that have connected
-/// during the load.
-///
-/// # Errors
-/// `Io` if no thread can be started.
-pub(crate) fn serve_with(
-    listener: (Listeners, Vec<EarlyClient>),
-    node: Arc<Node>,
-    requests: Arc<Budget>,
-    settings: (Config, RedisConf),
-    tls: Option<Arc<Tls>>,
-    peer_key: Option<PeerKey>,
+    config: Config,
+    options: PortOptions,
 ) -> Result<(Port, Acceptor)> {
     manual::publish(&node);
-    serve_as(false, listener, node, requests, settings, tls, peer_key)
+    serve_as(false, listener, node, requests, config, options)
 }
 
 /// Serves the port of `--sentinel-port` until [`Port::stop`].
@@ -111,23 +95,23 @@ pub(crate) fn serve_sentinel(
         tracing::warn!("--sentinel-port names no primary, because this node is in no replica set");
     }
     config.resp.get_or_insert_default().threads = 1;
-    serve_as(true, (listener, Vec::new()), node, requests, (config, RedisConf::default()), tls, None)
+    serve_as(true, listener, node, requests, config, PortOptions { tls, ..PortOptions::default() })
         .map(|(port, _)| port)
 }
 
 fn serve_as(
     is_sentinel: bool,
-    (listener, early): (Listeners, Vec<EarlyClient>),
+    listener: Listeners,
     node: Arc<Node>,
     requests: Arc<Budget>,
-    settings: (Config, RedisConf),
-    tls: Option<Arc<Tls>>,
-    peer_key: Option<PeerKey>,
+    config: Config,
+    PortOptions { redis_conf, early, tls, peer_key }: PortOptions,
 ) -> Result<(Port, Acceptor)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot serve the Redis protocol: {e}"));
     let address = listener.local_addr().map_err(failed)?;
     let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
-    let shared = Arc::new(Shared::new(node, requests, settings, (address, is_sentinel), counters));
+    let shared =
+        Arc::new(Shared::new(node, requests, (config, redis_conf), (address, is_sentinel), counters));
     let limits = Limits {
         threads: shared.settings.threads,
         connections_max: shared.settings.connections_max + TURNED_AWAY_MAX,

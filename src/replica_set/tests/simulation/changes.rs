@@ -50,7 +50,7 @@ impl Set {
         let (name, http) = (at.to_string(), format!("http://localhost:{}", 8000 + at));
         let hello = Hello { id: id(at), name: name.clone(), ..Hello::default() };
         let me = role::Member { name, http, ..role::Member::default() };
-        self.members.push(Member::new(at, Start { hello, me, founds: None }));
+        self.members.push(Member::new(at, Start::new(hello, me, None)));
         self.start(at).unwrap();
         at
     }

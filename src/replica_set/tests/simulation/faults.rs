@@ -208,7 +208,7 @@ impl Set {
         self.end_member(at, &Death::Killed);
         let Start { hello, me, .. } = self.members[at].start.clone();
         self.lost = Some((at, hello.id));
-        let start = Start { hello: Hello { id: hello.id + 100, ..hello }, me, founds: None };
+        let start = Start::new(Hello { id: hello.id + 100, ..hello }, me, None);
         self.members[at] = Member::new(at, start);
     }
 

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     node::{Node, Opening, error::Error, replication::Names},
     replica_set::{
-        driver::{Driver, Options, Start},
+        driver::{Driver, Start},
         membership::{healing::open_checked, identity::is_memory_only},
         raft::{ledger::NoLedger, types::State},
         transport::peer_server::Answer,
@@ -135,12 +135,10 @@ impl Member {
         }
         self.old_votes = self.votes();
         let wire = Arc::new(Wire { from: self.at, life: life.clone(), network: network.clone() });
-        let options = Options { peers, ..Options::default() };
+        let start = Start { peers, ..self.start.clone() };
         let driver = match ledger {
-            Some(ledger) => Driver::start_on(&node, self.start.clone(), options, ledger, wire),
-            None => {
-                Driver::start_on(&node, self.start.clone(), options, (NoLedger, Default::default()), wire)
-            }
+            Some(ledger) => Driver::start_on(&node, start, ledger, wire),
+            None => Driver::start_on(&node, start, (NoLedger, Default::default()), wire),
         }
         .map_err(|e| e.to_string())?;
         driver.inner().data.keeps_index.store(network.bug == Some(Bug::IndexKept), Ordering::Relaxed);
