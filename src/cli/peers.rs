@@ -161,14 +161,12 @@ pub(super) fn opening(
     // term by elections, so the search after the load judges it.
     let check_overtaken = |left: &Address| {
         let peer = Peer::new(left.clone(), key.clone());
-        let answer = runtime
-            .block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status_with_extras()).await });
-        let (status, extras) =
-            answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
+        let answer = runtime.block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status()).await });
+        let status = answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
         let order = History::of(components.vfs.clone(), data_dir).and_then(|own| own.compare(&status));
-        let is_later = order.is_some_and(Ordering::is_le) && !extras.awaits_cluster;
+        let is_later = order.is_some_and(Ordering::is_le) && !status.awaits_cluster;
         let is_primary = status.is_primary();
-        if is_later && !status.members.is_empty() && !extras.has_recent_report {
+        if is_later && !status.members.is_empty() && !status.has_recent_report {
             loading.search.judge_after_load(LaterNode { at: left.clone(), runs: status.runs, is_primary });
             return Err("it may have reached its term by elections alone".to_owned());
         }

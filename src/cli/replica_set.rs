@@ -171,12 +171,10 @@ pub(super) fn take_seat(
             let within = if is_memory_only { FOUNDER_MAX } else { Duration::MAX };
             let lost =
                 |_| Error::new(Code::Io, "no member of the replica set has its data: start this node again");
-            let (status, extras) = runtime
-                .block_on(async {
-                    timeout(within, link::first_contact_with_extras(&others, key, waiting)).await
-                })
+            let status = runtime
+                .block_on(async { timeout(within, link::first_contact(&others, key, waiting)).await })
                 .map_err(lost)??;
-            Some((status.data_set().map_err(Error::invalid)?, extras.format_version))
+            Some((status.data_set().map_err(Error::invalid)?, status.format_version))
         }
     };
     let ((of, format), founds) = (source.unzip(), is_founder.then(|| members.clone()));

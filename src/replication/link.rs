@@ -28,7 +28,7 @@ use super::{
     },
     record::{self, Record},
     rivals, sources,
-    status::{Extras, Status},
+    status::Status,
     witness,
 };
 use crate::node::{
@@ -76,18 +76,9 @@ pub async fn first_contact(
     key: Option<&PeerKey>,
     waiting: impl Fn(&str),
 ) -> Result<Status> {
-    first_contact_with_extras(primaries, key, waiting).await.map(|(status, _)| status)
-}
-
-/// As [`first_contact`], and also returns the [`Extras`] of the status.
-pub(crate) async fn first_contact_with_extras(
-    primaries: &[Address],
-    key: Option<&PeerKey>,
-    waiting: impl Fn(&str),
-) -> Result<(Status, Extras)> {
     loop {
         for (at, primary) in primaries.iter().enumerate() {
-            match Peer::new(primary.clone(), key.cloned()).status_with_extras().await {
+            match Peer::new(primary.clone(), key.cloned()).status().await {
                 Ok(answer) => return Ok(answer),
                 Err(Refused(Refusal::Fork(what) | Refusal::Other(what) | Refusal::OtherData(what))) => {
                     return Err(Error::invalid(what));
@@ -335,29 +326,29 @@ impl<'a> Connection<'a> {
     async fn ask(&mut self, request: Request) -> Result<(), NoReply> {
         match request {
             Request::Status => {
-                let status = self.peer.status_with_extras().await;
+                let status = self.peer.status().await;
                 if status.is_err() {
                     self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
                 }
-                let (status, extras) = status?;
+                let status = status?;
                 // Its own log would make this replica appear current.
-                if extras.run_id == self.node.run_id() {
+                if status.run_id == self.node.run_id() {
                     return Err(Lost("this node has that address itself".to_owned()));
                 }
-                if extras.is_before_0_3() {
+                if status.is_before_0_3() {
                     return Err(Refused(Refusal::Other(format!(
                         "it runs an earlier release; {UPGRADE_PATH}"
                     ))));
                 }
                 let met = self.follower.met(&status, Limits::of_flags(self.node));
-                if met.is_ok() && extras.format_version > self.node.config().format_version() {
+                if met.is_ok() && status.format_version > self.node.config().format_version() {
                     self.node
                         .config()
-                        .mark_format(extras.format_version)
+                        .mark_format(status.format_version)
                         .await
                         .map_err(|e| Refused(Refusal::Other(e.to_string())))?;
                 }
-                sources::learn(self.node, &self.primary, &status, &extras);
+                sources::learn(self.node, &self.primary, &status);
                 met.map_err(Refused)?;
             }
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {

@@ -9,11 +9,7 @@ use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{
-    follower::Refusal,
-    record::PROTOCOL,
-    status::{Extras, Status},
-};
+use super::{follower::Refusal, record::PROTOCOL, status::Status};
 use crate::node::{
     Node,
     error::Code,
@@ -90,7 +86,7 @@ impl Peer {
     /// # Errors
     /// [`NoReply`].
     pub async fn status(&self) -> Result<Status, NoReply> {
-        self.status_with_extras().await.map(|(status, _)| status)
+        self.read_status(self.ask(STATUS, &[]).await?).await
     }
 
     /// Why a node that runs does not talk to this one: their peer keys, certificates or schemes do not fit.
@@ -100,27 +96,27 @@ impl Peer {
 
     /// The status of a node that may be gone. `Refused` means that it runs and does not talk to this one, as in
     /// [`refusal`](Self::refusal). The answer of any other service at its address is `Lost`.
-    pub(super) async fn probe(&self) -> Result<(Status, Extras), NoReply> {
+    pub(super) async fn probe(&self) -> Result<Status, NoReply> {
         self.probe_at(STATUS).await
     }
 
     /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a sibling.
-    pub(super) async fn probe_as_candidate(&self, own: &Node) -> Result<(Status, Extras), NoReply> {
+    pub(super) async fn probe_as_candidate(&self, own: &Node) -> Result<Status, NoReply> {
         self.probe_as("candidate", own).await
     }
 
     /// As [`probe`](Self::probe), for an earlier node of the chain of `own`. That node then records `own` as a replica.
-    pub(super) async fn probe_as_replica(&self, own: &Node) -> Result<(Status, Extras), NoReply> {
+    pub(super) async fn probe_as_replica(&self, own: &Node) -> Result<Status, NoReply> {
         self.probe_as("replica", own).await
     }
 
-    async fn probe_as(&self, role: &str, own: &Node) -> Result<(Status, Extras), NoReply> {
+    async fn probe_as(&self, role: &str, own: &Node) -> Result<Status, NoReply> {
         let data_set = own.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default();
         let (address, run_id) = (&own.names().http, own.run_id());
         self.probe_at(&format!("{STATUS}?{role}={address}&data_set={data_set}&run_id={run_id}")).await
     }
 
-    async fn probe_at(&self, target: &str) -> Result<(Status, Extras), NoReply> {
+    async fn probe_at(&self, target: &str) -> Result<Status, NoReply> {
         let outcome = self.exchange(Request::get(target)).await?;
         if let Some(why) = self.refusal_in(&outcome) {
             return Err(Refused(Refusal::Other(why)));
@@ -153,21 +149,13 @@ impl Peer {
     pub(crate) async fn status_for_backup<T: serde::de::DeserializeOwned>(
         &self,
     ) -> Result<(Status, T), NoReply> {
-        self.read_status(self.ask(&format!("{STATUS}?backup=true"), &[]).await?).await
-    }
-
-    /// The [`Status`] of the node, and its [`Extras`].
-    pub(crate) async fn status_with_extras(&self) -> Result<(Status, Extras), NoReply> {
-        self.read_status(self.ask(STATUS, &[]).await?).await
-    }
-
-    async fn read_status<T: serde::de::DeserializeOwned>(
-        &self,
-        response: Response<Incoming>,
-    ) -> Result<(Status, T), NoReply> {
-        let body = self.whole(response).await?;
+        let body = self.whole(self.ask(&format!("{STATUS}?backup=true"), &[]).await?).await?;
         let parse = || Ok((serde_json::from_slice(&body)?, serde_json::from_slice(&body)?));
         parse().map_err(|e: serde_json::Error| self.unexpected(&e.to_string()))
+    }
+
+    async fn read_status(&self, response: Response<Incoming>) -> Result<Status, NoReply> {
+        serde_json::from_slice(&self.whole(response).await?).map_err(|e| self.unexpected(&e.to_string()))
     }
 
     /// Informs it that a backup holds every write up to this long ago.
@@ -296,7 +284,7 @@ impl Peer {
         term: u64,
     ) -> Result<Status, NoReply> {
         let target = format!("{STATUS}?successor={}&data_set={}&term={term}", names.http, show_id(data_set));
-        self.probe_at(&target).await.map(|(status, _)| status)
+        self.probe_at(&target).await
     }
 
     /// As [`succeed`](Self::succeed), with only the id of the data set.
@@ -383,7 +371,7 @@ impl Peer {
 }
 
 /// As [`Peer::probe`], with the timeout for a node that may be gone.
-pub(crate) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<(Status, Extras), NoReply> {
+pub(crate) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<Status, NoReply> {
     in_time(Peer::new(at.clone(), key.cloned()).probe()).await
 }
 

@@ -15,7 +15,7 @@ use super::{
         Peer, status_of,
     },
     sources::{has_same_data, third_nodes},
-    status::{Extras, Status},
+    status::Status,
 };
 use crate::node::{
     Node,
@@ -122,9 +122,9 @@ pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! 
         pending::<!>().await;
     }
     let check = async |at: &Address| {
-        let Ok(Ok((status, extras))) = timeout(ANSWERS_WITHIN, status_of(at, key)).await else { return };
-        let is_other = has_same_data(node, &status) && extras.run_id != node.run_id();
-        if status.has_writer() && is_other && !extras.awaits_cluster {
+        let Ok(Ok(status)) = timeout(ANSWERS_WITHIN, status_of(at, key)).await else { return };
+        let is_other = has_same_data(node, &status) && status.run_id != node.run_id();
+        if status.has_writer() && is_other && !status.awaits_cluster {
             node.topology()
                 .note_rival(&format!("{at} belongs to the former set of this node, stop the outdated one"));
         }
@@ -174,15 +174,15 @@ fn objection(
     node: &Node,
     address: Address,
     kind: Kind,
-    answer: Result<(Status, Extras), NoReply>,
+    answer: Result<Status, NoReply>,
 ) -> Option<TakeOverAnswer> {
     let why = match answer {
         // After an interrupted handover this node is its own source.
-        Ok((status, extras)) if extras.run_id == node.run_id() || !has_same_data(node, &status) => {
+        Ok(status) if status.run_id == node.run_id() || !has_same_data(node, &status) => {
             return None;
         }
-        Ok((status, _)) if !status.members.is_empty() => return Some(TakeOverAnswer::Member(address)),
-        Ok((status, _)) if status.is_primary() => {
+        Ok(status) if !status.members.is_empty() => return Some(TakeOverAnswer::Member(address)),
+        Ok(status) if status.is_primary() => {
             return match kind {
                 Kind::Followed => Some(TakeOverAnswer::Primary(HandOver::Refused)),
                 // A sibling that became a primary without a promotion is an independent copy, such as a restored backup.
@@ -191,14 +191,14 @@ fn objection(
             };
         }
         // A replica stops naming its primary before it asks the others. So of two promotions at once, at least one sees the other.
-        Ok((status, _)) if status.is_being_promoted() => format!("{address} is being promoted too"),
+        Ok(status) if status.is_being_promoted() => format!("{address} is being promoted too"),
         Err(rejection @ Refused(_)) => rejection.to_string(),
         // A sibling that is starting may have been promoted, unless it has no data.
         Err(NotReady(why)) if kind == Kind::Sibling && !why.contains(WAITS_FOR_PRIMARY) => why,
         Err(NotReady(why)) if why.contains(ASKS_REPLICAS) => why,
         // A sibling is expected to run, and an old primary that is still loading will ask its replicas.
         _ if kind != Kind::Source => return None,
-        Ok((status, _)) => format!("{address} follows {}", status.primary?),
+        Ok(status) => format!("{address} follows {}", status.primary?),
         Err(NotReady(why)) => why,
         Err(Lost(_)) => return None,
     };

@@ -87,11 +87,6 @@ impl Source {
     /// # Errors
     /// `InvalidArgument` if it keeps no log; `WalWriteFailed`.
     pub async fn status(&self) -> Result<Status> {
-        self.status_and_confirmation().await.map(|(status, _)| status)
-    }
-
-    /// As [`status`](Self::status), and whether this node was promoted and its old primary has confirmed that.
-    pub(crate) async fn status_and_confirmation(&self) -> Result<(Status, bool)> {
         let position = tokio::select! {
             position = self.engine().position() => position.map_err(Error::from_engine)?,
             // The quorum may need the very member that asks, because it has to copy the data.
@@ -113,7 +108,7 @@ impl Source {
         let decision = run_blocking(move || node.topology().decision()).await?;
         // A node that its cluster has refused replaces no other.
         let was_promoted = decision.left.is_some() && !self.node.topology().is_refused();
-        Ok((Status { was_promoted, ..status }, was_promoted && decision.left_knows))
+        Ok(Status { was_promoted, old_primary_knows: was_promoted && decision.left_knows, ..status })
     }
 
     /// The description of the last snapshot, which is kept from now on until no node has fetched from it for a while. If it

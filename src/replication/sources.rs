@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::{
     failover::detach_if_replaced,
     peer::{NoReply::Refused, Peer, in_time, status_of},
-    status::{Extras, Status},
+    status::Status,
 };
 use crate::node::{
     Node, error,
@@ -31,11 +31,11 @@ pub(crate) fn is_own_data_set(node: &Node, id: &str) -> bool {
 }
 
 /// Records the addresses in the status of the followed node.
-pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &Extras) {
+pub(super) fn learn(node: &Node, followed: &Address, status: &Status) {
     let seen_from_here = |name: &String| Address::named(name, followed.host()).ok();
     node.replication().report(followed, |upstream| {
         upstream.resp = status.resp.as_ref().and_then(seen_from_here);
-        upstream.follows = extras.head_of(followed, status);
+        upstream.follows = status.head_of(followed);
     });
     // A node with other data knows nothing about the sources of this data.
     if !has_same_data(node, status) {
@@ -45,7 +45,7 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status, extras: &E
     node.replication().set_follows_a_set(are_members);
     let names = match &status.primary {
         _ if are_members => Vec::from_iter(&status.members),
-        Some(primary) => [primary].into_iter().chain(&extras.sources).collect(),
+        Some(primary) => [primary].into_iter().chain(&status.sources).collect(),
         None if status.is_primary() => Vec::new(),
         // A replica names no primary during a promotion, which may still be refused.
         None => return,
@@ -84,15 +84,15 @@ pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKe
 
 async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
     let earlier = node.topology().sources().unwrap_or_default().siblings;
-    let Ok((status, extras)) = status_of(followed, key).await else { return };
-    if extras.run_id == node.run_id() {
+    let Ok(status) = status_of(followed, key).await else { return };
+    if status.run_id == node.run_id() {
         return detach_if_replaced(node, followed, key).await;
     }
-    learn(node, followed, &status, &extras);
+    learn(node, followed, &status);
     if !has_same_data(node, &status) {
         return;
     }
-    let survey = Survey::take(node, followed, &extras, key).await;
+    let survey = Survey::take(node, followed, &status, key).await;
     node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
     survey.remember(node, &earlier);
 }
@@ -112,12 +112,12 @@ struct Survey {
 }
 
 impl Survey {
-    /// Asks the sources for their read replicas, and each of those for its own. `extras` are those of the followed node.
-    async fn take(node: &Node, followed: &Address, extras: &Extras, key: Option<&PeerKey>) -> Survey {
+    /// Asks the sources for their read replicas, and each of those for its own. `status` is that of the followed node.
+    async fn take(node: &Node, followed: &Address, status: &Status, key: Option<&PeerKey>) -> Survey {
         let mut survey = Survey::default();
         let mut asked = vec![followed.clone()];
         let sources = node.topology().sources().unwrap_or_default().nodes;
-        let mut named = [sources.clone(), survey.replicas_of(node, followed, extras)].concat();
+        let mut named = [sources.clone(), survey.replicas_of(node, followed, status)].concat();
         let ask = async |at: &Address| {
             let peer = Peer::new(at.clone(), key.cloned());
             if sources.contains(at) { peer.probe_as_replica(node).await } else { peer.probe().await }
@@ -132,10 +132,10 @@ impl Survey {
             let new = &asked[first_new..];
             for (at, answer) in new.iter().zip(join_all(new.iter().map(|at| in_time(ask(at)))).await) {
                 match answer {
-                    Ok((status, _)) if !has_same_data(node, &status) => {}
-                    Ok((_, extras)) => {
-                        named.extend(survey.replicas_of(node, at, &extras));
-                        if extras.run_id == node.run_id() {
+                    Ok(status) if !has_same_data(node, &status) => {}
+                    Ok(status) => {
+                        named.extend(survey.replicas_of(node, at, &status));
+                        if status.run_id == node.run_id() {
                             survey.is_own_source |= sources.contains(at);
                         } else {
                             survey.found.push(at.clone());
@@ -156,11 +156,11 @@ impl Survey {
     }
 
     /// The read replicas of the node `at`. Records the address under which it would list this node.
-    fn replicas_of(&mut self, node: &Node, at: &Address, extras: &Extras) -> Vec<Address> {
+    fn replicas_of(&mut self, node: &Node, at: &Address, status: &Status) -> Vec<Address> {
         let seen_from_here = |name: &String| Address::named(name, at.host()).ok();
-        let own = Address::named(&node.names().http, &extras.caller_host).ok();
+        let own = Address::named(&node.names().http, &status.caller_host).ok();
         self.own.extend(own.and_then(|own| seen_from_here(&own.to_name())));
-        extras.replicas.iter().filter_map(seen_from_here).collect()
+        status.replicas.iter().filter_map(seen_from_here).collect()
     }
 
     /// Forgets only siblings that were known `earlier` than this survey: a candidate may have announced itself since.

@@ -11,7 +11,7 @@ use crate::node::{Node, replication::show_id, role_name};
 const RUNS_MAX: usize = 100;
 
 /// A node's report on its data set and its role.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The id of the data set, in hexadecimal.
     pub data_set: String,
@@ -35,45 +35,52 @@ pub struct Status {
     /// An operator has promoted this node, so it replaces another one.
     #[serde(default)]
     pub was_promoted: bool,
-}
-
-/// Further fields of a node's status for its replicas and backups. Older releases leave them out.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Extras {
+    /// The format version of the node's data.
+    #[serde(default)]
     pub format_version: u16,
     /// The first node of a read replica's chain. All addresses are as by [`Address::to_name`].
+    #[serde(default)]
     pub head: Option<String>,
     /// The sources of a read replica.
+    #[serde(default)]
     pub sources: Vec<String>,
     /// The head of this read replica may be a member of a replica set: the replica has further sources, or does not know them.
+    #[serde(default)]
     pub may_follow_set: bool,
     /// The node that has announced its promotion to a read replica, and its term.
+    #[serde(default)]
     pub successor: Option<(String, u64)>,
     /// This node was promoted, and its old primary has confirmed that.
+    #[serde(default)]
     pub old_primary_knows: bool,
     /// This node would take over a set, and serves no key until the cluster accepts it.
+    #[serde(default)]
     pub awaits_cluster: bool,
     /// The other sets of a cluster have confirmed this primary lately.
+    #[serde(default)]
     pub has_recent_report: bool,
     /// The read replicas that read the log of this node.
+    #[serde(default)]
     pub replicas: Vec<String>,
     /// The id of the process, by which a node recognises its own answer.
+    #[serde(default)]
     pub run_id: String,
     /// The IP address that the request came from. With it, a read replica finds itself in `replicas`.
+    #[serde(default)]
     pub caller_host: String,
 }
 
-impl Extras {
+impl Status {
     /// Whether the node runs a release before 0.3.0, which sends no run id.
     pub fn is_before_0_3(&self) -> bool {
         self.run_id.is_empty()
     }
 
-    pub fn of(node: &Node, caller_host: String, old_primary_knows: bool) -> Extras {
+    /// Adds what the node knows of other nodes, for a caller on the machine `caller_host`.
+    pub(crate) fn with_topology(self, node: &Node, caller_host: String) -> Status {
         let upstream = node.upstream().filter(|_| !node.is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources());
-        Extras {
+        Status {
             format_version: node.config().format_version(),
             may_follow_set: upstream.is_some()
                 && sources.as_ref().is_none_or(|known| !known.nodes.is_empty()),
@@ -85,20 +92,17 @@ impl Extras {
             replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
             caller_host,
-            old_primary_knows,
+            ..self
         }
     }
 
-    /// The first node of the chain of the node `at`, which has sent these fields with `status`. `None` if it follows no node.
-    pub fn head_of(&self, at: &Address, status: &Status) -> Option<Address> {
-        let followed = status.primary.as_ref()?;
+    /// The first node of the chain of the node `at`, which has sent this status. `None` if it follows no node.
+    pub(crate) fn head_of(&self, at: &Address) -> Option<Address> {
+        let followed = self.primary.as_ref()?;
         Address::named(self.head.as_ref().unwrap_or(followed), at.host()).ok()
     }
-}
 
-impl Status {
-    /// The status of this engine's node, whose last durable frame is at `position`. `primary`, `resp` and `members` are left out:
-    /// the engine does not know them.
+    /// The status of this engine's node, whose last durable frame is at `position`. It has only what the engine knows.
     ///
     /// # Errors
     /// `Invalid` if it keeps no log.
@@ -110,12 +114,9 @@ impl Status {
             salt: format!("{salt:016x}"),
             role: role_name(engine.role()).to_owned(),
             position: position.to_string(),
-            primary: None,
-            resp: None,
             limits: Limits::in_force(engine),
-            members: Vec::new(),
             runs: runs.iter().rev().take(RUNS_MAX).map(|(id, last)| (show_id(*id), last.0)).collect(),
-            was_promoted: false,
+            ..Status::default()
         })
     }
 

@@ -40,7 +40,7 @@ async fn find_successor(node: &Node, followed: &Address, key: Option<&PeerKey>) 
     let siblings =
         node.topology().sources().map_or_else(|| third_nodes(node, followed), |sources| sources.siblings);
     let ask = async |at: Address| {
-        if let Ok((status, _)) = status_of(&at, key).await
+        if let Ok(status) = status_of(&at, key).await
             && status.was_promoted
             && let Some(term) = status.term().filter(|term| *term > node.stats().appended.term())
         {
@@ -53,10 +53,10 @@ async fn find_successor(node: &Node, followed: &Address, key: Option<&PeerKey>) 
 /// Forgets a successor that has not replaced the primary after all, or whose old primary knows of it.
 async fn check_successor(node: &Node, is_cut_off: bool, key: Option<&PeerKey>) {
     let Some(successor) = node.topology().pending_successor() else { return };
-    let Ok((status, extras)) = status_of(&successor.at, key).await else { return };
+    let Ok(status) = status_of(&successor.at, key).await else { return };
     let was_interrupted = status.primary.is_some() && status.term().is_some_and(|term| term < successor.term);
     // A replica without a primary keeps a successor, because it must not be promoted beside it.
-    let is_known = extras.old_primary_knows && !is_cut_off;
+    let is_known = status.old_primary_knows && !is_cut_off;
     if was_interrupted || is_known || status.is_independent() || !has_same_data(node, &status) {
         warn_unless_stored(node.topology().forget_successor(&successor));
     }

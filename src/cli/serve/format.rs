@@ -49,7 +49,7 @@ pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<
     known.extend(stored.follows.into_iter().chain(stored.replicas));
     let answers = tool::runtime()?.block_on(join_all(known.iter().map(|node| status_of(node, key))));
     for (node, answer) in known.iter().zip(answers) {
-        if answer.is_ok_and(|(_, extras)| extras.is_before_0_3()) {
+        if answer.is_ok_and(|status| status.is_before_0_3()) {
             let what = format!("{node} runs an earlier release, so the data was not opened; {UPGRADE_PATH}");
             return Err(Error::new(Code::Unsupported, what));
         }

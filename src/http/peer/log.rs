@@ -49,9 +49,7 @@ use crate::{
         limits::MAX_MEMORY_HEADER,
         record::PROTOCOL,
         source::{self, Reader},
-        sources,
-        status::Extras,
-        witness,
+        sources, witness,
     },
 };
 
@@ -62,16 +60,16 @@ const LEASE_ID_LEN_MAX: usize = 128;
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
     app.node.log().refuse_if_removed()?;
     let distrusts_map = app.node.topology().distrusts_map();
-    let ((status, is_confirmed), more) = match request.uri().query() {
+    let (status, more) = match request.uri().query() {
         Some("backup=true") => {
-            app.source.status_for_backup().await.map(|(status, more)| ((status, false), Some(more)))?
+            app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
         }
         Some(query) => {
             let (node, query, host) = (app.node.clone(), query.to_owned(), remote_host(&request));
             run_blocking(move || Ok(note_caller(&node, &query, &host))).await??;
-            (app.source.status_and_confirmation().await?, None)
+            (app.source.status().await?, None)
         }
-        None => (app.source.status_and_confirmation().await?, None),
+        None => (app.source.status().await?, None),
     };
     // A follower that reaches the position in this status trusts the map there.
     if distrusts_map && status.is_primary() {
@@ -87,11 +85,9 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         status: A,
         #[serde(flatten)]
         more: B,
-        #[serde(flatten)]
-        extras: Extras,
     }
-    let extras = Extras::of(&app.node, remote_host(&request), is_confirmed);
-    Ok(json_reply(serde_json::to_value(Fields { status, more, extras }).expect("a status is JSON")))
+    let status = status.with_topology(&app.node, remote_host(&request));
+    Ok(json_reply(serde_json::to_value(Fields { status, more }).expect("a status is JSON")))
 }
 
 /// Records a caller on the machine `host` that announces itself in the `query` of its request for the status. Writes a file.

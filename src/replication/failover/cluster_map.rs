@@ -82,8 +82,7 @@ async fn is_listed_later(node: &Node, key: Option<&PeerKey>) -> bool {
         maps.filter(|its| its.map.cluster == own.map.cluster).flat_map(|its| listed_in_place(&own, &its));
     let is_new = |at: &Address| own.map.nodes(own.own).iter().all(|node| node.http != *at);
     // The node may know that address only by the name of a proxy, so it asks who answers there.
-    let is_own =
-        async |at: Address| status_of(&at, key).await.is_ok_and(|(_, its)| its.run_id == node.run_id());
+    let is_own = async |at: Address| status_of(&at, key).await.is_ok_and(|its| its.run_id == node.run_id());
     join_all(listed.filter(is_new).map(is_own)).await.contains(&true)
 }
 
@@ -192,7 +191,7 @@ impl Asker<'_> {
         // This node may be listed by the name of a proxy, but it awaits the cluster.
         let serves = async |at: &Address| {
             matches!(timeout(self.within, status_of(at, self.key)).await,
-                Ok(Ok((status, extras))) if status.is_primary() && status.data_set == data_set && !extras.awaits_cluster)
+                Ok(Ok(status)) if status.is_primary() && status.data_set == data_set && !status.awaits_cluster)
         };
         !own_address(self.node, &view.caller_host).is_some_and(|own| listed.contains(&own))
             && join_all(listed.iter().map(serves)).await.contains(&true)

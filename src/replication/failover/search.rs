@@ -21,7 +21,7 @@ use crate::{
             NoReply::{self, Lost, NotReady, Refused},
             Peer, status_of,
         },
-        status::{Extras, Status, last_in_common},
+        status::{Status, last_in_common},
     },
 };
 
@@ -76,7 +76,6 @@ impl History {
         &self,
         at: &Address,
         status: &Status,
-        extras: &Extras,
         key: Option<&PeerKey>,
         is_own: &dyn Fn(&Address) -> bool,
     ) -> Option<Address> {
@@ -84,12 +83,12 @@ impl History {
             return Some(at.clone());
         }
         let is_later = |term: u64| term > self.term && status.data_set == show_id(self.data_set);
-        let (name, _) = extras.successor.as_ref().filter(|(_, term)| is_later(*term))?;
+        let (name, _) = status.successor.as_ref().filter(|(_, term)| is_later(*term))?;
         let named = Address::named(name, at.host()).ok().filter(|named| !is_own(named))?;
         // The promotion may have been interrupted.
         match ask(&named, key, is_own).await {
             Ok(answer) => answer
-                .is_some_and(|(status, _)| self.is_older_than(&status) && !status.is_independent())
+                .is_some_and(|status| self.is_older_than(&status) && !status.is_independent())
                 .then_some(named),
             Err(why) => {
                 tracing::warn!(
@@ -157,12 +156,12 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
         }
         elsewhere.retain(|at| replicas.contains(at) && !connected.contains(at));
         let ask = async |at: Address| {
-            let (status, extras) = status_of(&at, key).await.ok()?;
-            let successor = own.successor_known_to(&at, &status, &extras, key, &|_| false).await;
+            let status = status_of(&at, key).await.ok()?;
+            let successor = own.successor_known_to(&at, &status, key, &|_| false).await;
             // A later promotion in another copy of the data does not concern this node.
             let is_elsewhere = status.is_independent()
                 || own.is_older_than(&status)
-                || !connected.contains(&at) && is_other_copy(node, extras.head_of(&at, &status), key).await;
+                || !connected.contains(&at) && is_other_copy(node, status.head_of(&at), key).await;
             Some((successor, is_elsewhere.then_some(at)))
         };
         let asked = replicas.iter().filter(|at| !is_in_service() && !elsewhere.contains(*at)).cloned();
@@ -193,15 +192,15 @@ pub(super) async fn ask_all(
     let ask = async |at: Address| {
         let unknown =
             |why: &NoReply| tracing::info!("this server cannot ask {at} whether it was promoted: {why}");
-        let (status, extras) = ask(&at, key, is_own).await.inspect_err(unknown).ok()??;
+        let status = ask(&at, key, is_own).await.inspect_err(unknown).ok()??;
         // A replica may have been told to follow this node, although it cannot.
-        Some(match extras.head_of(&at, &status).filter(|head| own.is_older_than(&status) && !is_own(head)) {
-            Some(at) if extras.may_follow_set => {
+        Some(match status.head_of(&at).filter(|head| own.is_older_than(&status) && !is_own(head)) {
+            Some(at) if status.may_follow_set => {
                 (None, Some(Found::Later(LaterNode { at, runs: status.runs, is_primary: true })))
             }
             // This node follows before it loads its data, so that it begins no run and needs no full copy.
             Some(head) => (None, Some(Found::Successor(head))),
-            None => (own.successor_known_to(&at, &status, &extras, key, is_own).await, None),
+            None => (own.successor_known_to(&at, &status, key, is_own).await, None),
         })
     };
     let (mut answers, mut followed) = (FuturesUnordered::from_iter(replicas.into_iter().map(ask)), None);
@@ -218,9 +217,7 @@ pub(super) async fn ask_all(
 /// Whether the server `at` is an independent primary, and not this node under another address.
 async fn is_other_copy(node: &Node, at: Option<Address>, key: Option<&PeerKey>) -> bool {
     let Some(at) = at else { return false };
-    status_of(&at, key)
-        .await
-        .is_ok_and(|(status, extras)| status.is_independent() && extras.run_id != node.run_id())
+    status_of(&at, key).await.is_ok_and(|status| status.is_independent() && status.run_id != node.run_id())
 }
 
 /// `None` if the node has no data, or `is_own`.
@@ -228,12 +225,12 @@ async fn ask(
     at: &Address,
     key: Option<&PeerKey>,
     is_own: &dyn Fn(&Address) -> bool,
-) -> Result<Option<(Status, Extras)>, NoReply> {
+) -> Result<Option<Status>, NoReply> {
     let peer = Peer::new(at.clone(), key.cloned()).with_connect_deadline(CONNECTS_WITHIN);
     let begun = Instant::now();
     loop {
         let (why, patience) = match peer.probe().await {
-            Ok((status, _)) if status.is_being_promoted() => {
+            Ok(status) if status.is_being_promoted() => {
                 (NotReady("its promotion does not end".to_owned()), PROMOTED_WITHIN)
             }
             Ok(answer) => return Ok(Some(answer)),
@@ -256,7 +253,6 @@ mod tests {
     use emberkeep_storage::Position;
 
     use super::*;
-    use crate::replication::limits::Limits;
 
     /// The look-up of a host name blocks, and has no deadline.
     #[tokio::test]
@@ -270,15 +266,9 @@ mod tests {
     fn a_successor_has_the_same_data_and_was_promoted_later() {
         let status = |was_promoted| Status {
             data_set: show_id([1; 16]),
-            salt: String::new(),
-            role: String::new(),
             position: Position { lsn: Lsn(3 << 44 | 7), crc: 0, run: [0; 16] }.to_string(),
-            primary: None,
-            resp: None,
-            limits: Limits::default(),
-            members: Vec::new(),
-            runs: Vec::new(),
             was_promoted,
+            ..Status::default()
         };
         let is_replaced =
             |data_set, term, was_promoted| History { data_set, term }.is_replaced_by(&status(was_promoted));
