@@ -34,8 +34,9 @@ fn components() -> Components {
 }
 
 fn listen(settings: Settings, components: Components) -> SocketAddr {
-    let node =
-        Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).expect("the directory opens"));
+    let node = Arc::new(
+        Node::open(settings, components, Opening::Primary, Default::default()).expect("the directory opens"),
+    );
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");
     // The server runs until the process ends.

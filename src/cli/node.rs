@@ -56,7 +56,7 @@ pub(super) struct PromoteFlags {
 }
 
 pub(super) fn promote(flags: PromoteFlags) -> Result<ExitCode, Failed> {
-    print(node::promote_with(&flags.node.address()?, flags.force))
+    print(node::promote(&flags.node.address()?, flags.force))
 }
 
 pub(super) fn replication(flags: ReplicationFlags) -> Result<ExitCode, Failed> {

@@ -49,7 +49,7 @@ use crate::{
         tls::{Files, Tls},
     },
     node::{
-        Node, Opening,
+        Node, NodeOptions, Opening,
         access::NEEDS_PEER_KEY,
         directory::create_dirs,
         error::{Code, Error, Result},
@@ -553,14 +553,9 @@ fn open(
         .new_format(if config.peers.join.is_some() { FORMAT_MIN } else { config.new_format })
         .compress_min_gain(config.compress_min_gain);
     let open = || {
-        Node::open_with_options(
-            config.engine.clone(),
-            (config.limits.clone(), options),
-            components,
-            opening,
-            &progress,
-        )
-        .map_err(must_fit::explain_excess)
+        let options =
+            NodeOptions { flags: Some(config.limits.clone()), engine: options, progress: Some(&progress) };
+        Node::open(config.engine.clone(), components, opening, options).map_err(must_fit::explain_excess)
     };
     let has_ledger = seat.is_some() && config.engine.fsync != Fsync::Off;
     let node = if has_ledger { open_checked(&vfs, &config.engine.data_dir, open) } else { open() }?;

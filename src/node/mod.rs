@@ -116,7 +116,7 @@ pub use self::{
         store::{Put, Written},
     },
     events::changes,
-    open::Opening,
+    open::{NodeOptions, Opening},
     report::Status,
     settings::live,
     status::health::Health,

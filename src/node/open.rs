@@ -6,9 +6,7 @@ use std::{
 };
 
 use emberkeep_client::Address;
-use emberkeep_storage::{
-    Components, DataSet, Eviction, Fsync, OpenOptions, Progress, Role, Scope, Settings, TierSettings,
-};
+use emberkeep_storage::{Components, DataSet, Eviction, Fsync, OpenOptions, Progress, Role, Scope, Settings};
 
 use super::{
     Node,
@@ -40,8 +38,18 @@ pub enum Opening {
     Member(Option<DataSet>),
 }
 
+/// What a server adds to the settings of the engine when it opens the data.
+#[derive(Default)]
+pub struct NodeOptions<'a> {
+    /// The limits and the policy that were given. `None`: those in the settings. The data may replace them.
+    pub(crate) flags: Option<Values>,
+    pub(crate) engine: OpenOptions,
+    /// Gets the progress of the recovery.
+    pub(crate) progress: Option<&'a dyn Fn(Progress)>,
+}
+
 impl Node {
-    /// Opens the engine; blocks until recovery is done and reports its progress.
+    /// Opens the engine, and blocks until recovery is done.
     ///
     /// With `Fsync::Off` the engine touches no file. Exports are still real files.
     ///
@@ -51,39 +59,12 @@ impl Node {
         settings: Settings,
         components: Components,
         opening: Opening,
-        progress: &dyn Fn(Progress),
+        options: NodeOptions<'_>,
     ) -> Result<Node> {
-        Node::open_scoped(settings, (Scope::default(), None), components, opening, progress)
-    }
-
-    /// Opens the engine like [`Node::open`], with this scope of eviction and this tier.
-    pub(crate) fn open_scoped(
-        settings: Settings,
-        (scope, tier): (Scope, Option<TierSettings>),
-        components: Components,
-        opening: Opening,
-        progress: &dyn Fn(Progress),
-    ) -> Result<Node> {
-        let flags = Values::of(&settings, scope);
-        Node::open_with_options(
-            settings,
-            (flags, OpenOptions::default().tier(tier)),
-            components,
-            opening,
-            progress,
-        )
-    }
-
-    /// Opens the data with any options of the engine. The limits and the policy come from the data and from `flags`.
-    pub(crate) fn open_with_options(
-        settings: Settings,
-        (flags, options): (Values, OpenOptions),
-        components: Components,
-        opening: Opening,
-        progress: &dyn Fn(Progress),
-    ) -> Result<Node> {
+        let flags = options.flags.unwrap_or_else(|| Values::of(&settings, Scope::default()));
+        let progress = options.progress.unwrap_or(&|_| ());
         let started = components.clock.monotonic();
-        let storage = open_storage(settings, (&flags, options), components, &opening, progress)?;
+        let storage = open_storage(settings, (&flags, options.engine), components, &opening, progress)?;
         let log = ReplicatedLog::new(&storage);
         let config = ConfigStore::new(&log);
         let topology = Topology::new(&config);

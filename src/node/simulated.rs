@@ -41,7 +41,8 @@ impl Node {
     }
 
     pub(crate) fn simulated_with(disk: &SimDisk, clock: Arc<dyn Clock>) -> Node {
-        Node::open(Settings::new("/data"), components(disk, clock), Opening::Primary, &|_| ()).unwrap()
+        Node::open(Settings::new("/data"), components(disk, clock), Opening::Primary, Default::default())
+            .unwrap()
     }
 }
 

@@ -22,16 +22,11 @@ use crate::{
 /// The longest reply that is read.
 const REPLY_LEN_MAX: usize = 16 << 20;
 
-/// Promotes a replica to primary. Returns a report for people.
+/// Promotes a replica to primary. `is_forced` is the flag `--force`. Returns a report for people.
 ///
 /// # Errors
 /// `Io` if it does not answer; `InvalidArgument` with its reply if it refuses.
-pub fn promote(node: &Address) -> Result<String> {
-    promote_with(node, false)
-}
-
-/// As [`promote`]. `is_forced` is the flag `--force`.
-pub(crate) fn promote_with(node: &Address, is_forced: bool) -> Result<String> {
+pub fn promote(node: &Address, is_forced: bool) -> Result<String> {
     let target = if is_forced { "/v1/promote/force" } else { "/v1/promote" };
     let reply: Promotion = ask_for(node, Method::POST, target)?;
     let position = reply.position.as_deref().unwrap_or("unknown");

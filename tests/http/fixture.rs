@@ -72,8 +72,9 @@ impl Server {
         let (stop, stopped) = oneshot::channel();
         let (ready, address) = std::sync::mpsc::channel();
         let thread = std::thread::spawn(move || {
-            let node =
-                Arc::new(Node::open(settings.engine, components(), Opening::Primary, &|_| ()).unwrap());
+            let node = Arc::new(
+                Node::open(settings.engine, components(), Opening::Primary, Default::default()).unwrap(),
+            );
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let requests = Arc::new(Budget::new(settings.request_bytes_max));
             let port = http::serve(

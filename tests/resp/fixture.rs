@@ -68,7 +68,7 @@ impl Local {
 
     fn serve(settings: Settings, components: Components, request_bytes: u64, resp: RespSettings) -> Local {
         budget::reserve(1);
-        let node = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).unwrap());
+        let node = Arc::new(Node::open(settings, components, Opening::Primary, Default::default()).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (requests, config) = (Arc::new(Budget::new(request_bytes)), Config::with_resp(resp));

@@ -270,7 +270,7 @@ impl Load<'_> {
         (settings.fsync, settings.max_bytes) = (Fsync::Off, None);
         settings.data_dir.push("unused");
         let components = Components::os().map_err(Error::from_engine)?;
-        let trial = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ())?);
+        let trial = Arc::new(Node::open(settings, components, Opening::Primary, Default::default())?);
         let KeyRules { max_key_bytes, max_value_bytes, .. } = self.node.live().key_rules();
         let limits = RulesChange { max_key_bytes, max_value_bytes, ..RulesChange::default() };
         self.runtime.block_on(trial.live().change_rules(limits, None))?;

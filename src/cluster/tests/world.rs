@@ -168,7 +168,7 @@ impl World {
             policy: None,
         };
         let settings = Settings { segment_bytes: 1 << 20, stripes: Some(4), ..Settings::new("/data") };
-        let node = Arc::new(Node::open(settings, components, Opening::Primary, &|_| ()).unwrap());
+        let node = Arc::new(Node::open(settings, components, Opening::Primary, Default::default()).unwrap());
         node.set_names(Names { http: format!(":{}", FIRST_PORT + at as u16), resp: None });
         if at > 0 {
             node.await_cluster();

@@ -155,7 +155,7 @@ mod tests {
         let vfs = wrap(Arc::new(disk), SlowSnapshots(gate.clone()));
         let components = Components { vfs, ..Components::os().unwrap() };
         let settings = Settings { segment_bytes: 4 << 20, ..Settings::new("/data") };
-        let node = Node::open(settings, components, Opening::Primary, &|_| ()).unwrap();
+        let node = Node::open(settings, components, Opening::Primary, Default::default()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let mut random = Random::from_seed([1; 32]);
         let value = Vec::from_iter((0..60_000).map(|_| random.next_u64() as u8));

@@ -8,11 +8,13 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{Agree, Components, Lsn, Position, Settings, holds_data, ledger::Ledger};
+use emberkeep_storage::{
+    Agree, Components, Lsn, OpenOptions, Position, Settings, holds_data, ledger::Ledger,
+};
 
 use crate::{
     node::{
-        Node, Opening, Scope, TierSettings,
+        Node, NodeOptions, Opening, TierSettings,
         error::{Code, Error, Result},
         role::{Claim, Decision, Membership},
     },
@@ -33,13 +35,8 @@ impl Agree for Alone {
 /// The member may have had a tier, and more data than memory. So values spill beyond half of it, if the rest fits there.
 fn open_within_memory(settings: &Settings, components: &Components) -> Result<Node> {
     let open = |tier| {
-        Node::open_scoped(
-            settings.clone(),
-            (Scope::default(), tier),
-            components.clone(),
-            Opening::Member(None),
-            &|_| (),
-        )
+        let options = NodeOptions { engine: OpenOptions::default().tier(tier), ..NodeOptions::default() };
+        Node::open(settings.clone(), components.clone(), Opening::Member(None), options)
     };
     match open(
         system::allowed_memory().map(|allowed| TierSettings::new(&settings.data_dir, allowed.bytes / 2)),

@@ -67,8 +67,9 @@ impl Direct {
     async fn open() -> Direct {
         let (dir, address) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], 1).into());
         let settings = Settings { fsync: Fsync::Never, ..Settings::new(dir.path().join("data")) };
-        let node =
-            Arc::new(Node::open(settings, Components::os().unwrap(), Opening::Primary, &|_| ()).unwrap());
+        let node = Arc::new(
+            Node::open(settings, Components::os().unwrap(), Opening::Primary, Default::default()).unwrap(),
+        );
         node.config().mark_format(FORMAT_MAX).await.unwrap();
         let counters = node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect());
         let config = Config { script_time: std::time::Duration::MAX, ..Config::default() };

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Change, http_example, needs_restart, reload};
 use crate::{
-    node::{Eviction, Node, Opening},
+    node::{Eviction, Node, NodeOptions, Opening},
     settings::{Config, ROWS, redis::save_rule},
 };
 
@@ -30,9 +30,10 @@ impl Server {
     fn start(flags: &str) -> Server {
         let dir = tempfile::tempdir().unwrap();
         let started = config(&dir, flags);
-        let options = (started.limits.clone(), OpenOptions::default().tier(started.tier.clone()));
+        let engine = OpenOptions::default().tier(started.tier.clone());
+        let options = NodeOptions { flags: Some(started.limits.clone()), engine, progress: None };
         let (settings, components) = (started.engine.clone(), Components::os().unwrap());
-        let node = Node::open_with_options(settings, options, components, Opening::Primary, &|_| ()).unwrap();
+        let node = Node::open(settings, components, Opening::Primary, options).unwrap();
         node.engine().set_checkpoint_interval(started.checkpoint_interval);
         Server { node, last: started.clone(), started, dir }
     }

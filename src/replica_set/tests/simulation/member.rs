@@ -169,7 +169,7 @@ impl Member {
             ..Settings::new(DIR)
         };
         open_checked(&components.vfs.clone(), Path::new(DIR), || {
-            Node::open(settings, components, Opening::Member(of), &|_| {})
+            Node::open(settings, components, Opening::Member(of), Default::default())
         })
     }
 

@@ -255,8 +255,9 @@ mod tests {
     async fn the_refusal_to_set_the_parameter_of_a_row_names_its_flag() {
         let dir = tempfile::tempdir().unwrap();
         let settings = Settings { fsync: Fsync::Off, ..Settings::new(dir.path()) };
-        let node =
-            Arc::new(Node::open(settings, Components::os().unwrap(), Opening::Primary, &|_| ()).unwrap());
+        let node = Arc::new(
+            Node::open(settings, Components::os().unwrap(), Opening::Primary, Default::default()).unwrap(),
+        );
         let (counters, address) = (node.traffic().serve_redis(Vec::new), ([127, 0, 0, 1], 1).into());
         let shared =
             Shared::new(node, Arc::new(Budget::new(0)), Default::default(), (address, false), counters);
