@@ -362,7 +362,8 @@ impl Node {
     }
 
     /// Promotes this replica to primary, when an operator requests it. If the old primary answers, it hands over and nothing is
-    /// lost. Otherwise the writes that it has not sent are lost, unless they are recovered from its disk.
+    /// lost. Otherwise the writes that it has not sent are lost, unless they are recovered from its disk. `is_forced`: the operator
+    /// vouches for the nodes that this one cannot ask.
     ///
     /// Runs to completion even if the caller stops waiting. Otherwise the old primary could have handed over to a node that
     /// takes no writes.
@@ -370,12 +371,7 @@ impl Node {
     /// # Errors
     /// `InvalidArgument` if this node is a primary already, or another one may take writes. `Recovering` while it is an
     /// incomplete copy. `Io`.
-    pub async fn promote(self: &Arc<Self>) -> Result<Promotion> {
-        self.promote_with(false).await
-    }
-
-    /// As [`promote`](Self::promote). `is_forced`: the operator vouches for the nodes that this one cannot ask.
-    pub(crate) async fn promote_with(self: &Arc<Self>, is_forced: bool) -> Result<Promotion> {
+    pub async fn promote(self: &Arc<Self>, is_forced: bool) -> Result<Promotion> {
         let node = self.clone();
         let promotion = tokio::spawn(async move {
             let live = node.live.clone();

@@ -20,11 +20,11 @@ pub(crate) async fn get(State(app): Shared) -> Result<Response> {
 }
 
 pub(crate) async fn promote(State(app): Shared) -> Result<Response> {
-    Ok(promoted(&app.node.promote().await?))
+    Ok(promoted(&app.node.promote(false).await?))
 }
 
 pub(crate) async fn force_promotion(State(app): Shared) -> Result<Response> {
-    Ok(promoted(&app.node.promote_with(true).await?))
+    Ok(promoted(&app.node.promote(true).await?))
 }
 
 fn promoted(promotion: &role::Promotion) -> Response {

@@ -530,7 +530,7 @@ mod tests {
                 node.replication().orders().wait_for(is_asked).await.unwrap();
                 node.replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
             };
-            tokio::join!(node.promote(), answer).0
+            tokio::join!(node.promote(false), answer).0
         };
         disk.set_read_only(true);
         assert_eq!(promote().await.unwrap_err().code(), Code::Io);
@@ -552,7 +552,7 @@ mod tests {
             assert!(node.follow("b:1".parse().unwrap()).unwrap_err().detail().contains("changing its role"));
             node.replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
         };
-        tokio::join!(node.promote(), follow).0.unwrap();
+        tokio::join!(node.promote(false), follow).0.unwrap();
         assert_eq!(node.topology().decision().unwrap().primary(None), None);
     }
 
@@ -561,7 +561,9 @@ mod tests {
         let node = Arc::new(Node::simulated_on(&SimDisk::new()));
         node.hand_over("a:1".parse().unwrap()).unwrap();
         node.topology().request_restart();
-        for refusal in [node.follow("b:1".parse().unwrap()).unwrap_err(), node.promote().await.unwrap_err()] {
+        for refusal in
+            [node.follow("b:1".parse().unwrap()).unwrap_err(), node.promote(false).await.unwrap_err()]
+        {
             assert!(refusal.detail().contains("about to restart"), "{refusal}");
         }
     }

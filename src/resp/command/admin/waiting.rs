@@ -44,7 +44,7 @@ pub fn replica_of<'a>(
         if is(&args[1], "NO") && is(&args[2], "ONE") {
             // As in redis-server, this is no error on a primary.
             if shared.node.role() == Role::Replica {
-                shared.node.promote().await?;
+                shared.node.promote(false).await?;
             }
             reply.ok();
             return Ok(());
