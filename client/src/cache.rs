@@ -104,9 +104,8 @@ impl Builder {
         if self.keys.as_ref().is_some_and(Vec::is_empty) {
             return Err(invalid("encryption needs a key".to_owned()));
         }
-        let seed = getrandom::u64().map_err(|e| invalid(format!("the system has no random numbers: {e}")))?;
         let shared = Shared {
-            router: Router::new(Directory::new(seeds, self.api_key).in_zone(self.zone), seed),
+            router: Router::new(Directory::new(seeds, self.api_key).in_zone(self.zone)),
             seal: Seal::new(self.keys.unwrap_or_default()),
         };
         let terms = Terms {

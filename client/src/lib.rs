@@ -26,7 +26,6 @@ mod latency;
 mod levels;
 mod map;
 mod node;
-mod random;
 mod reply;
 mod retry;
 mod router;

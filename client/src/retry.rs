@@ -16,10 +16,7 @@
 
 use std::time::Duration;
 
-use crate::{
-    error::{Error, ErrorKind, Result},
-    random::Random,
-};
+use crate::error::{Error, ErrorKind, Result};
 
 /// Number of requests that add one retry to the budget.
 const REQUESTS_PER_RETRY: u32 = 10;
@@ -56,9 +53,9 @@ impl Budget {
 
 /// The pause before a retry, after `retries` earlier ones: exponential backoff with full jitter, so that clients that failed at
 /// the same time do not return at the same time.
-pub(crate) fn pause(retries: u32, random: &Random) -> Duration {
+pub(crate) fn pause(retries: u32) -> Duration {
     let limit = PAUSE_FIRST.saturating_mul(1 << retries.min(10)).min(PAUSE_MAX);
-    Duration::from_micros(random.below(limit.as_micros() as u64 + 1))
+    Duration::from_micros(fastrand::u64(..=limit.as_micros() as u64))
 }
 
 /// What happens if a request is executed twice.
@@ -164,12 +161,12 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_a_limit_and_are_spread_over_all_of_it() {
-        let random = Random::new(1);
-        let longest = |retries| (0..1000).map(|_| pause(retries, &random)).max().unwrap();
+        fastrand::seed(1);
+        let longest = |retries| (0..1000).map(|_| pause(retries)).max().unwrap();
         assert!(longest(0) <= PAUSE_FIRST && longest(0) > PAUSE_FIRST * 9 / 10);
         assert!(longest(1) > PAUSE_FIRST);
         assert!(longest(u32::MAX) <= PAUSE_MAX && longest(u32::MAX) > PAUSE_MAX * 9 / 10);
-        assert!((0..1000).any(|_| pause(20, &random) < PAUSE_MAX / 10));
+        assert!((0..1000).any(|_| pause(20) < PAUSE_MAX / 10));
     }
 
     /// What follows from the outcome of the last attempt. `is_unsettled`: an earlier attempt may have been executed.

@@ -25,7 +25,6 @@ use crate::{
     levels::{Consistency, Durability},
     map::{Map, Set},
     node::Node,
-    random::Random,
     reply::Reply,
     retry::{self, Attempts, Budget, Effect, Next, Outcome},
     session::{Position, Readers, Session},
@@ -152,16 +151,11 @@ impl Call {
 pub(crate) struct Router {
     pub(crate) directory: Arc<Directory>,
     budget: Mutex<Budget>,
-    random: Random,
 }
 
 impl Router {
-    pub(crate) fn new(directory: Directory, seed: u64) -> Router {
-        Router {
-            directory: Arc::new(directory),
-            budget: Mutex::new(Budget::new()),
-            random: Random::new(seed),
-        }
+    pub(crate) fn new(directory: Directory) -> Router {
+        Router { directory: Arc::new(directory), budget: Mutex::new(Budget::new()) }
     }
 
     fn budget(&self) -> MutexGuard<'_, Budget> {
@@ -234,7 +228,7 @@ impl Router {
     /// Waits before another attempt. Returns false if the deadline is too close or the budget of retries is used up. `costs`: the
     /// attempt is taken from that budget.
     pub(crate) async fn pause(&self, retries: u32, costs: bool, deadline: Instant) -> bool {
-        let pause = retry::pause(retries, &self.random);
+        let pause = retry::pause(retries);
         if Instant::now() + pause >= deadline || costs && !self.budget().spend() {
             return false;
         }
@@ -283,12 +277,11 @@ impl Router {
 
     /// Moves the cheaper one of two random nodes to the front. The cheapest of all nodes would get all requests at the same time.
     fn put_better_first(&self, nodes: &mut [&Address]) {
-        let len = nodes.len() as u64;
-        if len < 2 {
+        if nodes.len() < 2 {
             return;
         }
-        let one = self.random.below(len) as usize;
-        let other = (one + 1 + self.random.below(len - 1) as usize) % nodes.len();
+        let one = fastrand::usize(..nodes.len());
+        let other = (one + fastrand::usize(1..nodes.len())) % nodes.len();
         let cost = |at: usize| {
             let node = self.directory.node(nodes[at]);
             if node.is_failing() { f64::INFINITY } else { node.cost() }
