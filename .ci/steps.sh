@@ -11,6 +11,8 @@ export PROPTEST_RNG_SEED=${EMBERKEEP_SEED:-1}
 use_profile() {
   # Always the whole workspace: for one package cargo chooses other features, and builds everything again.
   all_tests=(cargo test --workspace --locked)
+  # The test among the targets selects the features of the tests.
+  replayers=(cargo build --workspace --locked --profile "$1" --bin trace --bin get_or_set --test main)
   built=$CARGO_TARGET_DIR/debug
   if [ "$1" != dev ]; then
     all_tests+=(--profile "$1")
@@ -130,6 +132,7 @@ step_docs() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locke
 step_build() {
   "${all_tests[@]}" --no-run --quiet
   "${scenarios[@]}" --no-run --quiet
+  "${replayers[@]}" --quiet
 }
 
 # The redis-rs client and the protobuf generator, built here so that no compiler runs beside the steps that use them.
@@ -152,7 +155,7 @@ step_crates() { cargo package --workspace --exclude emberkeep-benches --locked -
 # Power cuts on simulated disks.
 step_explore() {
   step_build
-  "$built/examples/crash_explore" --images "${EXPLORE_IMAGES:-10000}" --seed "$EMBERKEEP_SEED"
+  "$server" crash-explore --images "${EXPLORE_IMAGES:-10000}" --seed "$EMBERKEEP_SEED"
 }
 
 # simulate_sets <filters of tests…>: replica sets in virtual time.
@@ -304,7 +307,7 @@ need_traces() { [ -f "${EMBERKEEP_TRACES:-}/reference.csv" ] || skip "hit ratios
 step_trace() {
   need_traces
   step_build
-  "$built/examples/trace" --from-reference "$EMBERKEEP_TRACES/reference.csv" --only "${1:-cache2k-web12}"
+  "$built/trace" --from-reference "$EMBERKEEP_TRACES/reference.csv" --only "${1:-cache2k-web12}"
 }
 
 # The container image and the Debian package, and the servers in them.

@@ -4,11 +4,11 @@
 
 use std::process::ExitCode;
 
-use emberkeep_storage::allocator::{RECYCLER, Recycler};
+use emberkeep_storage::internal::allocator::{RECYCLER, Recycler};
 
 #[global_allocator]
 static ALLOCATOR: Recycler = RECYCLER;
 
 fn main() -> ExitCode {
-    emberkeep::cli::run(std::env::args_os())
+    emberkeep::internal::cli::run(std::env::args_os())
 }

@@ -3,54 +3,54 @@
 /// The product, as it appears in texts and in the name of the binary.
 pub const PRODUCT: &str = "emberkeep";
 /// The version of this build.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The version of redis-server that the Redis port is compatible with.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// The value of `WWW-Authenticate`.
-pub const BEARER: &str = "Bearer realm=\"emberkeep\"";
+pub(crate) const BEARER: &str = "Bearer realm=\"emberkeep\"";
 /// The `Server` header.
-pub const SERVER: &str = concat!("emberkeep/", env!("CARGO_PKG_VERSION"));
+pub(crate) const SERVER: &str = concat!("emberkeep/", env!("CARGO_PKG_VERSION"));
 /// The default data directory.
-pub const DATA_DIR: &str = "./emberkeep-data";
+pub(crate) const DATA_DIR: &str = "./emberkeep-data";
 /// Where HTTP serves the manual of the Redis port.
-pub const REDIS_MANUAL_PATH: &str = "/docs/redis";
+pub(crate) const REDIS_MANUAL_PATH: &str = "/docs/redis";
 /// The prefix of the names of metrics.
-pub const METRICS: &str = "emberkeep_";
+pub(crate) const METRICS: &str = "emberkeep_";
 /// The first eight bytes of a binary export.
-pub const EXPORT_MAGIC: &[u8; 8] = b"EMBKHFS\0";
+pub(crate) const EXPORT_MAGIC: &[u8; 8] = b"EMBKHFS\0";
 /// The prefix of environment variables: `EMBERKEEP_MAX_MEMORY` is `--max-memory`.
-pub const ENV: &str = "EMBERKEEP";
+pub(crate) const ENV: &str = "EMBERKEEP";
 /// The environment variable with the path of the settings file.
-pub const ENV_CONFIG: &str = "EMBERKEEP_CONFIG";
+pub(crate) const ENV_CONFIG: &str = "EMBERKEEP_CONFIG";
 /// The environment variable that sets the log level.
-pub const ENV_LOG: &str = "EMBERKEEP_LOG";
+pub(crate) const ENV_LOG: &str = "EMBERKEEP_LOG";
 
 /// The environment variable with the operator's key, for the server.
-pub const ENV_ADMIN_KEY: &str = "EMBERKEEP_ADMIN_KEY";
+pub(crate) const ENV_ADMIN_KEY: &str = "EMBERKEEP_ADMIN_KEY";
 /// The environment variable with the key that tools show to a server.
-pub const ENV_KEY: &str = "EMBERKEEP_KEY";
+pub(crate) const ENV_KEY: &str = "EMBERKEEP_KEY";
 /// The environment variable with the port of HTTP.
-pub const ENV_PORT: &str = "EMBERKEEP_PORT";
+pub(crate) const ENV_PORT: &str = "EMBERKEEP_PORT";
 /// The environment variable with the address that the server listens on.
-pub const ENV_BIND: &str = "EMBERKEEP_BIND";
+pub(crate) const ENV_BIND: &str = "EMBERKEEP_BIND";
 
 /// The environment variable with the key that nodes share.
-pub const ENV_PEER_KEY: &str = "EMBERKEEP_PEER_KEY";
+pub(crate) const ENV_PEER_KEY: &str = "EMBERKEEP_PEER_KEY";
 /// The environment variable with the other key of a rotation.
 pub(crate) const ENV_SECOND_PEER_KEY: &str = "EMBERKEEP_SECOND_PEER_KEY";
 
 /// Header names of our own, in the lower case that HTTP libraries want.
-pub mod header {
+pub(crate) mod header {
     /// The LSN of a write.
-    pub const SEQ: &str = "emberkeep-seq";
+    pub(crate) const SEQ: &str = "emberkeep-seq";
     /// The durability level that a request asks for, or that its write reached.
-    pub const DURABILITY: &str = "emberkeep-durability";
+    pub(crate) const DURABILITY: &str = "emberkeep-durability";
     /// The consistency level that a request asks for.
     pub(crate) const CONSISTENCY: &str = "x-consistency-level";
     /// The remaining lifetime of an entry in milliseconds.
-    pub const TTL_MS: &str = "emberkeep-ttl-ms";
+    pub(crate) const TTL_MS: &str = "emberkeep-ttl-ms";
     /// How old the data of a replica can be.
-    pub const STALENESS_MS: &str = "emberkeep-staleness-ms";
+    pub(crate) const STALENESS_MS: &str = "emberkeep-staleness-ms";
     /// `1`: the reply to a read may lack an acknowledged write.
     pub(crate) const POSSIBLY_STALE: &str = "emberkeep-possibly-stale";
     /// `1`: the client of a forwarded read prefers an old value to an error.
@@ -58,21 +58,21 @@ pub mod header {
     /// `1`: the client of a forwarded change stream is no admin, so it gets no value of the past.
     pub(crate) const NO_PAST_VALUES: &str = "emberkeep-no-past-values";
     /// The LSN of a write that the reply must reflect.
-    pub const MIN_SEQ: &str = "emberkeep-min-seq";
+    pub(crate) const MIN_SEQ: &str = "emberkeep-min-seq";
     /// `1`: the request is for this node only.
-    pub const NO_FORWARD: &str = "emberkeep-no-forward";
+    pub(crate) const NO_FORWARD: &str = "emberkeep-no-forward";
     /// `1`: the client asks `/cluster/status` only for the map, and expects a refusal from a node outside a replica set.
     pub(crate) const MAP_ONLY: &str = "emberkeep-map-only";
     /// The cluster in which a request was forwarded.
-    pub const CLUSTER: &str = "emberkeep-cluster";
+    pub(crate) const CLUSTER: &str = "emberkeep-cluster";
     /// The forwarding node names its kind here. The receiver uses it to decide whether it may forward the request again.
-    pub const FORWARDED_BY: &str = "emberkeep-forwarded-by";
+    pub(crate) const FORWARDED_BY: &str = "emberkeep-forwarded-by";
     /// How many nodes have the write, and how many there are.
-    pub const ACKS: &str = "emberkeep-acks";
+    pub(crate) const ACKS: &str = "emberkeep-acks";
     /// When an entry expires, in milliseconds since 1970.
-    pub const EXPIRES_AT: &str = "emberkeep-expires-at";
+    pub(crate) const EXPIRES_AT: &str = "emberkeep-expires-at";
     /// Over gRPC: the name of what went wrong.
-    pub const CODE: &str = "emberkeep-code";
+    pub(crate) const CODE: &str = "emberkeep-code";
     /// Over gRPC: the version that the key has, where a condition on it failed.
-    pub const VERSION: &str = "emberkeep-version";
+    pub(crate) const VERSION: &str = "emberkeep-version";
 }

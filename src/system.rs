@@ -4,7 +4,7 @@
 //! need no such system.
 
 pub(crate) mod arguments;
-pub mod host;
+pub(crate) mod host;
 
 use std::{
     ffi::OsStr,
@@ -49,7 +49,7 @@ impl Limiter {
 
 /// The resident memory of this process. The parts add up to `total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Resident {
+pub(crate) struct Resident {
     /// All of it, in bytes: RSS.
     pub total: u64,
     /// Heap and stacks.
@@ -66,7 +66,7 @@ pub fn allowed_memory() -> Option<Allowed> {
 }
 
 /// The resident memory of this process; `None` if the system does not report it.
-pub fn resident() -> Option<Resident> {
+pub(crate) fn resident() -> Option<Resident> {
     resident_of(&read(Path::new("/proc/self/status"))?)
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn threads() -> Option<u64> {
 }
 
 /// CPU seconds of this process in user mode and in the kernel; `None` if the system does not report them.
-pub fn cpu_seconds() -> Option<(f64, f64)> {
+pub(crate) fn cpu_seconds() -> Option<(f64, f64)> {
     cpu_seconds_of(&read(Path::new("/proc/self/stat"))?, 14)
 }
 
@@ -103,7 +103,7 @@ fn cpu_seconds_of(stat: &str, first: usize) -> Option<(f64, f64)> {
 }
 
 /// The number of files and sockets that this process has open, and the limit; `None` if the system does not report them.
-pub fn open_files() -> Option<(u64, u64)> {
+pub(crate) fn open_files() -> Option<(u64, u64)> {
     #[expect(clippy::disallowed_methods, reason = "a listing by the kernel, not data")]
     let open = std::fs::read_dir("/proc/self/fd").ok()?.count() as u64;
     // One of them is the directory that is being read.
@@ -111,7 +111,7 @@ pub fn open_files() -> Option<(u64, u64)> {
 }
 
 /// The start time of this process, in seconds since 1970; `None` if the system does not report it.
-pub fn started_at() -> Option<f64> {
+pub(crate) fn started_at() -> Option<f64> {
     started_at_of(&read(Path::new("/proc/self/stat"))?, &read(Path::new("/proc/stat"))?)
 }
 
@@ -131,7 +131,7 @@ fn started_at_of(process: &str, machine: &str) -> Option<f64> {
 
 /// The bytes that the allocator has handed out, and those that it keeps free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Heap {
+pub(crate) struct Heap {
     /// Bytes in use, with the header and the padding of each allocation.
     pub in_use: u64,
     /// Freed bytes that the allocator keeps, for reuse or because of fragmentation. Pages of them that were never touched are
@@ -142,7 +142,7 @@ pub struct Heap {
 /// The heap of this process; `None` if the allocator does not report it. Walks all free chunks, which takes milliseconds
 /// in a large process.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-pub fn heap() -> Option<Heap> {
+pub(crate) fn heap() -> Option<Heap> {
     use malloc_info::info::{SystemType, TotalType};
     let info = malloc_info::malloc_info().ok()?;
     let total = |wanted: TotalType| {

@@ -9,8 +9,10 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use emberkeep_benches::{key, open, settings};
 use emberkeep_storage::{
     Background, Engine, Settings, Write,
-    sim::disk::SimDisk,
-    vfs::{Vfs, os::OsVfs},
+    internal::{
+        sim::disk::SimDisk,
+        vfs::{Vfs, os::OsVfs},
+    },
 };
 
 /// Puts per group.

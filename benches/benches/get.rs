@@ -4,7 +4,7 @@ use std::{hint::black_box, sync::Arc};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use emberkeep_benches::{Zipf, key, open, settings};
-use emberkeep_storage::{Background, Engine, Fsync, Level, Settings, Write, sim::disk::SimDisk};
+use emberkeep_storage::{Background, Engine, Fsync, Level, Settings, Write, internal::sim::disk::SimDisk};
 
 const ENTRIES: u64 = 1_000_000;
 /// The keys are drawn beforehand, so that drawing is not measured.

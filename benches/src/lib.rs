@@ -5,17 +5,15 @@ pub mod profile;
 pub mod report;
 
 // A file of the server. A dependency on its crate would link every benchmark again after each edit.
-#[path = "../../src/tool/bench/key.rs"]
-mod key;
 
 use std::{path::Path, sync::Arc};
 
-use emberkeep_storage::{Background, Components, Engine, ErrorKind, Settings, Write, vfs::Vfs};
+use emberkeep_storage::{Background, Components, Engine, ErrorKind, Settings, Write, internal::vfs::Vfs};
 // Cargo.toml says why this is a dependency.
 use zerofrom_derive as _;
 
-pub use self::key::{KEY_LEN, key};
 use self::peer::Client;
+pub use emberkeep::internal::tool::bench::key::{KEY_LEN, key};
 
 /// The default settings, but without a memory limit, snapshots and compression.
 pub fn settings(dir: &Path) -> Settings {

@@ -7,7 +7,7 @@ use std::{env, ffi::OsString, fs::File, io::Read, path::Path};
 /// The maximum size of a file with settings, a secret or certificates.
 pub const FILE_LEN_MAX: u64 = 4 << 20;
 /// The UTF-8 byte order mark, which some editors put at the start of a file.
-pub const BOM: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// The first bytes of files that are mistaken for text.
 const KINDS: [(&[u8], &str); 8] = [

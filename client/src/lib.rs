@@ -1,12 +1,8 @@
 // Only for rustdoc: otherwise an edit of the README rebuilds the server.
 #![cfg_attr(any(doc, doctest), doc = include_str!("../README.md"))]
-//!
-//! # Where to look
-//!
-//! * [`Cache`] is the client for applications. Its methods return an [`Entry`], a [`Written`], or an [`Error`].
-//! * [`transport`] is for servers and tools: connections to one node, and the codecs of both ports. [`input`] reads their files.
-
+#![cfg_attr(not(any(doc, doctest)), doc = "The client of Emberkeep.")]
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod address;
 mod batch;
@@ -20,7 +16,9 @@ mod error;
 mod explain;
 mod follower;
 mod headers;
-pub mod input;
+mod input;
+#[doc(hidden)]
+pub mod internal;
 mod keys;
 mod latency;
 mod levels;
@@ -35,19 +33,12 @@ mod slot;
 #[cfg(test)]
 mod tests;
 mod text;
-pub mod transport;
+mod transport;
 mod update;
 mod watch;
 mod write;
 
-// Servers and tools import these names from here. Their documentation is in `transport`.
-#[doc(hidden)]
-pub use self::transport::{
-    Body, Client, Connection, PeerKey, close_when_unacknowledged, empty, full, http1, info, peer,
-    probe_when_silent, resp,
-};
 pub use self::{
-    address::Address,
     batch::{Answer, Op},
     cache::{Builder, Cache},
     change::Change,
@@ -58,7 +49,6 @@ pub use self::{
     keys::{Key, Keys},
     levels::{Acks, Consistency, Durability},
     seal::EncryptionKey,
-    slot::{SLOTS, slot_of},
     watch::Watch,
     write::{Delete, Put},
 };

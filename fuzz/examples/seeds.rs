@@ -6,18 +6,20 @@ use std::{fs, io, path::Path};
 
 use emberkeep_fuzz::{SALT, fix_checksums, frame};
 use emberkeep_storage::{
-    Codec, Settings, UnixMillis,
-    compress::pack,
-    inner::format::{
-        frame::{Header, Kind},
-        ledger::{LEDGER_HEADER_LEN, State, encode_record},
-        manifest::{CleanStop, ConfigMeta, GroupMeta, Manifest, SegmentMeta, SnapshotMeta},
-        op::{Encoding, Key, Op, Put},
-        payload::{Mark, Reason, RunStart, encode_evict_before, encode_flush, encode_remove, encode_txn},
-        snapshot::{BlockEncoder, SnapshotEntry, SnapshotHeader},
+    Codec, Key, Lsn, Settings, UnixMillis,
+    internal::{
+        compress::pack,
+        format::{
+            frame::{Header, Kind},
+            ledger::{LEDGER_HEADER_LEN, State, encode_record},
+            manifest::{CleanStop, ConfigMeta, GroupMeta, Manifest, SegmentMeta, SnapshotMeta},
+            op::{Encoding, Op, Put},
+            payload::{Mark, Reason, RunStart, encode_evict_before, encode_flush, encode_remove, encode_txn},
+            snapshot::{BlockEncoder, SnapshotEntry, SnapshotHeader},
+        },
+        ledger::{Entry, Place},
+        lsn::LogPosition,
     },
-    ledger::{Entry, Place},
-    lsn::{LogPosition, Lsn},
 };
 
 fn main() -> io::Result<()> {
@@ -357,7 +359,7 @@ fn manifest() -> Manifest {
 
 /// SplitMix64.
 fn noise(mut seed: u64, len: usize) -> Vec<u8> {
-    (0..len).map(|_| emberkeep_storage::random::splitmix64(&mut seed) as u8).collect()
+    (0..len).map(|_| emberkeep_storage::internal::random::splitmix64(&mut seed) as u8).collect()
 }
 
 /// For each type its ops as they move to another data set: a value or its parts, then an edit (`format::collection`).

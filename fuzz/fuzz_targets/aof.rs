@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use emberkeep::cli::read_append_only;
+use emberkeep::internal::cli::read_append_only;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -3,7 +3,7 @@
 #![no_main]
 
 use emberkeep_fuzz::collections::{machine, open, restart};
-use emberkeep_storage::inner::format::payload::Ops;
+use emberkeep_storage::internal::format::payload::Ops;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -6,8 +6,10 @@
 
 use emberkeep_storage::{
     Codec, ErrorKind, Settings,
-    compress::{codec_of, inflate, pack},
-    inner::format::op::Encoding,
+    internal::{
+        compress::{codec_of, inflate, pack},
+        format::op::Encoding,
+    },
 };
 use libfuzzer_sys::fuzz_target;
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use emberkeep_fuzz::collections::{machine, open, restart};
-use emberkeep_storage::{Key, lab::transactions};
+use emberkeep_storage::{Key, internal::lab::transactions};
 use libfuzzer_sys::fuzz_target;
 
 const PIECE_LEN: usize = 24;

@@ -5,8 +5,8 @@
 
 use std::path::Path;
 
-use emberkeep::node::export::{check, read_line, write_line};
-use emberkeep_storage::{inner::format::checksum::crc32, sim::disk::SimDisk};
+use emberkeep::internal::export::{check, read_line, write_line};
+use emberkeep_storage::internal::{format::checksum::crc32, sim::disk::SimDisk};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -3,7 +3,7 @@
 #![no_main]
 
 use emberkeep_fuzz::{SALT, assert_canonical, assert_canonical_payload, fix_checksums};
-use emberkeep_storage::inner::format::{
+use emberkeep_storage::internal::format::{
     early_v1,
     frame::{ALIGN, HEADER_LEN, Kind, STREAM, decode},
     payload,

@@ -1,7 +1,7 @@
 //! The frames and messages of gRPC. The first byte is the length of the pieces in which the rest arrives.
 #![no_main]
 
-use emberkeep::http::read_calls;
+use emberkeep::internal::http::read_calls;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -2,12 +2,10 @@
 //! encoded in several ways and must be decoded from each.
 #![no_main]
 
-use emberkeep::{
+use emberkeep::internal::{
+    error::Code,
     http::key::of_path,
-    node::{
-        error::Code,
-        text::{decode64, encode64},
-    },
+    text::{decode64, encode64},
 };
 use libfuzzer_sys::fuzz_target;
 

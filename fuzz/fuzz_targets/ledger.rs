@@ -8,10 +8,12 @@ use arbitrary::Unstructured;
 use emberkeep_fuzz::SALT;
 use emberkeep_storage::{
     ErrorKind,
-    inner::format::ledger::{LEDGER_HEADER_LEN, LedgerHeader, State, encode_record},
-    ledger::{Entry, Ledger, Place},
-    lsn::LogPosition,
-    sim::disk::SimDisk,
+    internal::{
+        format::ledger::{LEDGER_HEADER_LEN, LedgerHeader, State, encode_record},
+        ledger::{Entry, Ledger, Place},
+        lsn::LogPosition,
+        sim::disk::SimDisk,
+    },
 };
 use libfuzzer_sys::fuzz_target;
 

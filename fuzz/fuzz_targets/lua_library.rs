@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use emberkeep_client::{Connection, resp::Value};
+use emberkeep_client::internal::{Connection, resp::Value};
 use emberkeep_fuzz::server::{connect, serve};
 use libfuzzer_sys::fuzz_target;
 

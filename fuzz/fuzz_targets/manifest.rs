@@ -1,7 +1,7 @@
 //! A MANIFEST. First byte even: as it is. Odd: as the body after a header with a valid checksum; the next bit selects its version.
 #![no_main]
 
-use emberkeep_storage::inner::format::{FORMAT_VERSION, checksum::crc32, early_v1, manifest::Manifest};
+use emberkeep_storage::internal::format::{FORMAT_VERSION, checksum::crc32, early_v1, manifest::Manifest};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

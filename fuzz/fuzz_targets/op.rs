@@ -3,9 +3,9 @@
 
 use arbitrary::Unstructured;
 use emberkeep_storage::{
-    UnixMillis,
-    inner::format::{
-        op::{Encoding, Key, Op, Put},
+    Key, UnixMillis,
+    internal::format::{
+        op::{Encoding, Op, Put},
         reader::Reader,
     },
 };

@@ -1,8 +1,8 @@
 //! Messages of another node: records, positions, the description of a snapshot. What is decoded encodes to the same bytes.
 #![no_main]
 
-use emberkeep::replication::record;
-use emberkeep_storage::{Position, SnapshotCopy, inner::format::manifest::SnapshotMeta};
+use emberkeep::internal::replication::record;
+use emberkeep_storage::internal::{Position, SnapshotCopy, format::manifest::SnapshotMeta};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

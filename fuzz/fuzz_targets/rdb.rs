@@ -5,7 +5,7 @@
 //! whether that header is Valkey's.
 #![no_main]
 
-use emberkeep::rdb::{Entry, Reader, Value, Writer, checksum::crc64};
+use emberkeep::internal::rdb::{Entry, Reader, Value, Writer, checksum::crc64};
 use emberkeep_fuzz::MEMORY;
 use libfuzzer_sys::fuzz_target;
 

@@ -6,7 +6,7 @@
 
 use std::{env, ffi::OsString, fs, process};
 
-use emberkeep::cli::read_redis_conf;
+use emberkeep::internal::cli::read_redis_conf;
 use libfuzzer_sys::fuzz_target;
 
 const PASSWORD: &str = "qzj7!xkv9";

@@ -7,7 +7,7 @@
 
 use std::{cell::RefCell, io::ErrorKind, iter, net::SocketAddr, sync::OnceLock};
 
-use emberkeep_client::{
+use emberkeep_client::internal::{
     Connection,
     resp::{Value, write_command},
 };

@@ -6,7 +6,7 @@
 
 use std::{collections::HashMap, time::Instant};
 
-use emberkeep::resp::glob::{PATTERN_LEN_MAX, matches};
+use emberkeep::internal::glob::{PATTERN_LEN_MAX, matches};
 use libfuzzer_sys::fuzz_target;
 
 /// A thousand times the duration of a match of [`LONG`], and far less than it takes with recursion.

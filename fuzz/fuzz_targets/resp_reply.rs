@@ -4,7 +4,7 @@
 //! First byte: the number of bytes that follow and say where to cut. The rest comes from the wire.
 #![no_main]
 
-use emberkeep_client::resp::Decoder;
+use emberkeep_client::internal::resp::Decoder;
 use emberkeep_fuzz::MEMORY;
 use libfuzzer_sys::fuzz_target;
 

@@ -5,7 +5,7 @@
 //! to cut. The rest comes from the wire.
 #![no_main]
 
-use emberkeep::resp::request::{Broken, Parser};
+use emberkeep::internal::resp::request::{Broken, Parser};
 use emberkeep_fuzz::MEMORY;
 use libfuzzer_sys::fuzz_target;
 

@@ -13,7 +13,7 @@ use emberkeep_fuzz::{
 };
 use emberkeep_storage::{
     ErrorKind, Lsn, UnixMillis,
-    inner::{
+    internal::{
         format::{
             checksum::crc32,
             early_v1, file_name,
@@ -22,15 +22,15 @@ use emberkeep_storage::{
             payload::{Mark, Payload, RunStart},
             segment::{SEGMENT_HEADER_LEN, SegmentHeader},
         },
+        lsn::LogPosition,
+        sim::disk::SimDisk,
+        vfs::Vfs,
         wal::{
             Tail,
             read::{Chain, Scan, vouching_mark},
             recover::{Source, recover},
         },
     },
-    lsn::LogPosition,
-    sim::disk::SimDisk,
-    vfs::Vfs,
 };
 use libfuzzer_sys::fuzz_target;
 

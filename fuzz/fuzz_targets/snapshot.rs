@@ -7,7 +7,7 @@ use std::path::Path;
 use emberkeep_fuzz::{DATASET, SALT};
 use emberkeep_storage::{
     ErrorKind,
-    inner::{
+    internal::{
         format::{
             manifest::{ConfigMeta, GroupMeta, SnapshotMeta},
             snapshot::{
@@ -15,9 +15,9 @@ use emberkeep_storage::{
                 SnapshotHeader, decode_entries,
             },
         },
+        sim::disk::SimDisk,
         snapshot::reader::{Expected, read_group},
     },
-    sim::disk::SimDisk,
 };
 use libfuzzer_sys::fuzz_target;
 

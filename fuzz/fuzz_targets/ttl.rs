@@ -1,7 +1,7 @@
 //! Lifetimes as clients write them.
 #![no_main]
 
-use emberkeep::node::{
+use emberkeep::internal::node::{
     Expiry, UnixMillis,
     expiry::{parse_expires_at, parse_ttl, resolved},
 };

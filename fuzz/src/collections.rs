@@ -2,8 +2,10 @@
 
 use emberkeep_storage::{
     Engine, Settings,
-    lab::{Machine, history::state_of, record::BEGIN},
-    sim::disk::SimDisk,
+    internal::{
+        lab::{Machine, history::state_of, record::BEGIN},
+        sim::disk::SimDisk,
+    },
 };
 
 /// A machine with an empty disk.

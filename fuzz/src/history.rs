@@ -21,7 +21,7 @@ use emberkeep_storage::{
     Action, ActionOutcome, Background, BatchOp, BatchOutcome, Codec, Commit, Components, Condition, Cursor,
     DeleteOutcome, Engine, Entry, ErrorKind, Eviction, Expiry, Fsync, Incr, IncrOutcome, Key, Level,
     PutOutcome, Settings, TouchOutcome, UnixMillis, Write,
-    sim::{
+    internal::sim::{
         choice::Choice,
         clock::SimClock,
         disk::SimDisk,

@@ -13,7 +13,7 @@ use std::alloc::System;
 use cap::Cap;
 use emberkeep_storage::{
     UnixMillis,
-    inner::format::{
+    internal::format::{
         checksum::{Salt, crc32},
         frame::{ALIGN, Frame, HEADER_LEN, Header, Kind},
         payload::{Payload, encode_evict_before, encode_flush, encode_remove, encode_txn},
@@ -89,12 +89,16 @@ pub fn assert_canonical_payload(frame: &Frame<'_>, payload: &Payload<'_>) {
     let kind = match payload {
         Payload::Op(op) => {
             op.encode(&mut out);
-            emberkeep_storage::inner::format::payload::op_kind(op)
+            emberkeep_storage::internal::format::payload::op_kind(op)
         }
         Payload::Txn(ops) => {
             let (flushes, ops) = (Vec::from_iter(ops.flushes()), Vec::from_iter(ops.iter()));
             assert!(!flushes.is_empty() || !ops.is_empty());
-            emberkeep_storage::inner::format::payload::encode_txn_head(&flushes, ops.len() as u64, &mut out);
+            emberkeep_storage::internal::format::payload::encode_txn_head(
+                &flushes,
+                ops.len() as u64,
+                &mut out,
+            );
             ops.iter().for_each(|op| op.encode(&mut out));
             Kind::Txn
         }

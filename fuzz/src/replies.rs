@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use emberkeep_client::{Connection, resp::Item};
+use emberkeep_client::internal::{Connection, resp::Item};
 
 /// The part of a reply that matters here.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,14 +6,14 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::{
+use emberkeep::internal::{
     net::budget::Budget,
     node::{Node, Opening},
     resp,
     settings::Config,
 };
-use emberkeep_client::Connection;
-use emberkeep_storage::{Components, Fsync, Settings, sim::disk::SimDisk};
+use emberkeep_client::internal::Connection;
+use emberkeep_storage::{Components, Fsync, Settings, internal::sim::disk::SimDisk};
 
 /// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(20);

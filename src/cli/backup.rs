@@ -8,8 +8,11 @@ use std::{
 };
 
 use clap::Args;
-use emberkeep_client::Address;
-use emberkeep_storage::{Clock, Lsn, PointInTime, SystemClock, UnixMillis};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{
+    Clock, Lsn, UnixMillis,
+    internal::{PointInTime, SystemClock},
+};
 use futures_util::FutureExt;
 
 use super::{
@@ -19,14 +22,12 @@ use super::{
     url::UrlFlag,
 };
 use crate::{
-    config::{
+    date::{parse_time, time},
+    error::{Error, Result},
+    name,
+    settings::{
         PeerSettings,
         units::{self, show_bytes, show_span},
-    },
-    name,
-    node::{
-        date::{parse_time, time},
-        error::{Error, Result},
     },
     tool::{
         self,
@@ -237,7 +238,7 @@ fn since(instant: Duration) -> Duration {
 fn show_on(bar: &Bar, event: Event<'_>) {
     match event {
         Event::Stage(what, bytes) => bar.stage(what, 0, bytes),
-        Event::At { stage, .. } => bar.at(stage),
+        Event::At(stage) => bar.at(stage),
         Event::Retry(why) => bar.say(&format!("{why}; trying again")),
     }
 }

@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use super::exit::Failed;
 use crate::{
-    config::units::parse_span,
-    node::error::{Code, Error},
+    error::{Code, Error},
+    settings::units::parse_span,
     tool::bench::{self, Failure, Load, Progress, Report, Subject, Target, ValueKind},
 };
 
@@ -223,7 +223,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
 
 fn parse_size(text: &str) -> Result<usize, String> {
     const SIZE_MAX: u64 = 512 << 20;
-    match crate::config::units::parse_bytes(text).map_err(|e| e.detail().to_owned())? {
+    match crate::settings::units::parse_bytes(text).map_err(|e| e.detail().to_owned())? {
         size @ 0..=SIZE_MAX => Ok(size as usize),
         _ => Err(format!("a value has at most 512MiB, got={text:?}")),
     }

@@ -7,8 +7,14 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use emberkeep_client::Address;
-use emberkeep_storage::{Components, Settings, holds_data, vfs::Vfs, vfs::os::OsVfs};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{
+    Components, Settings,
+    internal::{
+        holds_data,
+        vfs::{Vfs, os::OsVfs},
+    },
+};
 
 use super::{
     exit::Failed,
@@ -16,8 +22,8 @@ use super::{
     url::UrlFlag,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
-        error::{Code, Error, Result},
         role::{Decision, origin::Origin},
         upgrade::FORMAT_MAX,
     },

@@ -8,7 +8,7 @@ use std::{
 use clap::{Arg, ArgAction, Args, Subcommand};
 
 use super::{exit::Failed, serve::load_tls, serve_flags::ServeFlags, sources};
-use crate::node::error::Error;
+use crate::error::Error;
 
 const FORMAT: &str = "\
 The settings file has one line for each flag of `serve`, without the leading dashes:

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::exit::Failed;
 use crate::{
-    node::error::Error,
+    error::Error,
     tool::crash_explore::{self, Checked, Explored, Options, ReplayError},
 };
 

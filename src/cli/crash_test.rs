@@ -14,13 +14,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{crash_explore, exit::Failed, serve_flags::LimitFlags};
 use crate::{
-    config::units,
-    node::{
-        Fsync,
-        error::{Code, Error, Result},
-    },
-    settings::Config,
-    settings::{FsyncFlag, Limit, by_flag},
+    error::{Code, Error, Result},
+    node::Fsync,
+    settings::{Config, FsyncFlag, Limit, by_flag, units},
     tool::crash_test::{self, CLIENTS_MAX, Counts, Options, ReplicaSet, Verdict},
 };
 
@@ -117,14 +113,13 @@ pub(super) fn run(flags: CrashTestFlags) -> Result<ExitCode, Failed> {
 impl CrashTestFlags {
     /// Reports settings that the server would refuse, before anything is started.
     fn validate(&self) -> Result<()> {
-        let mut settings = Config::default();
-        let engine = &mut settings.engine;
+        let mut engine = Config::default().engine;
         engine.fsync_interval = self.fsync_interval.unwrap_or(engine.fsync_interval);
         if let Some(limit) = self.limits.max_memory {
             engine.max_bytes = limit.bytes()?;
         }
         engine.max_items = self.limits.max_items.map_or(engine.max_items, |limit| limit.0);
-        settings.validate().map_err(by_flag)
+        engine.validate().map_err(|error| by_flag(Error::from_engine(error)))
     }
 
     fn into_options(self) -> Result<Options> {

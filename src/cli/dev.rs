@@ -6,8 +6,8 @@ use clap::Args;
 
 use super::{exit::Failed, settings_of};
 use crate::{
+    error::Error,
     name,
-    node::error::Error,
     placement::autoscale::parse_sets,
     tool::{
         self,

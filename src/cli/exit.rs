@@ -4,18 +4,16 @@
 
 use std::{path::Path, sync::Arc};
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     format::file_name::TIER_DIR,
     offline::needs_migration,
     vfs::{Vfs, os::OsVfs},
 };
 
 use crate::{
+    error::{Code, Error},
     name,
-    node::{
-        Fsync,
-        error::{Code, Error},
-    },
+    node::Fsync,
     tool::offline::BEYOND_REPAIR,
 };
 

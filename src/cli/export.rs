@@ -15,9 +15,9 @@ use super::{
     url::RedisPort,
 };
 use crate::{
-    config::units::{show_bytes, show_span},
+    error::{Error, Result},
     name,
-    node::error::{Error, Result},
+    settings::units::{show_bytes, show_span},
     tool::{
         api_key,
         export::{self, Dialect, Exported, Format, Options},
@@ -79,7 +79,7 @@ pub(super) fn run(flags: ExportFlags) -> Result<ExitCode, Failed> {
     let (one_set, allowed) = (flags.one_set, flags.allow.clone());
     let dialect = if let Some(FormatFlag::Valkey) = flags.format { Dialect::Valkey } else { Dialect::Redis };
     let (Exported { keys, bytes, elapsed }, doubt, omissions) =
-        export::run_on(&flags.into_options(password()?)?, one_set, dialect)?;
+        export::run(&flags.into_options(password()?)?, one_set, dialect)?;
     let took = show_span(Duration::from_millis(elapsed.as_millis() as u64));
     // Stdout may be the export itself.
     writeln!(io::stderr(), "{}: exported {keys} keys, {}, in {took}", name::PRODUCT, show_bytes(bytes)).ok();

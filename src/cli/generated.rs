@@ -11,8 +11,8 @@ use clap_complete::{Shell, generate};
 
 use super::exit::Failed;
 use crate::{
+    error::{Code, Error},
     name,
-    node::error::{Code, Error},
 };
 
 pub(super) const COMPLETIONS: &str = "\

@@ -10,7 +10,7 @@ use super::{
     url::RedisPort,
 };
 use crate::{
-    node::error::Error,
+    error::Error,
     tool::{
         api_key,
         go_back::{self, Step},

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 
 use super::{exit::Failed, url::UrlFlag};
-use crate::{node::error::Result, tool::health};
+use crate::{error::Result, tool::health};
 
 pub(super) const EXIT_CODES: &str = "\
 With EMBERKEEP_BIND, EMBERKEEP_PORT or CACHE_PORT it ignores EMBERKEEP_URL, so that a container checks its own server.

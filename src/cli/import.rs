@@ -12,12 +12,12 @@ use clap::{
     Args as ClapArgs,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use emberkeep_client::Address as Place;
+use emberkeep_client::internal::Address as Place;
 
 use super::{exit::Failed, url::RedisPort};
 use crate::{
-    config::units::parse_span,
-    node::error::{Error, Result},
+    error::{Error, Result},
+    settings::units::parse_span,
     tool::{
         api_key,
         import::{
@@ -210,7 +210,7 @@ pub(super) fn run(flags: ImportFlags) -> Result<ExitCode, Failed> {
         return switch(step, &options, nodes);
     }
     let unfinished = import::interrupt::Unfinished::deleted_at_signal(&options)?;
-    let (report, doubt, omissions) = import::run_with_doubt(&options, unfinished)?;
+    let (report, doubt, omissions) = import::run(&options, unfinished)?;
     let mut data = report.json();
     data["whole"] = (report.is_whole() && doubt.is_none() && omissions.is_empty()).into();
     data["omissions"] = serde_json::json!(omissions);
@@ -253,7 +253,7 @@ pub(super) fn password() -> Result<Option<String>> {
 }
 
 fn secret(variable: &str) -> Result<Option<String>> {
-    let password = emberkeep_client::input::variable(variable).map(std::ffi::OsString::into_string);
+    let password = emberkeep_client::internal::input::variable(variable).map(std::ffi::OsString::into_string);
     password.transpose().map_err(|_| Error::invalid(format!("{variable} must be UTF-8")))
 }
 

@@ -3,12 +3,8 @@
 use tokio::runtime::Runtime;
 
 use crate::{
-    node::{
-        Node, Role,
-        error::{Error, Result},
-        key_rules::RulesChange,
-        role::Decision,
-    },
+    error::{Error, Result},
+    node::{Node, Role, key_rules::RulesChange, role::Decision},
     settings::Config,
 };
 
@@ -30,17 +26,17 @@ pub(super) fn begin(node: &Node, config: &Config, is_member: bool, runtime: &Run
     let (flags, live, peers) = (of_flags(config), node.live(), &config.peers);
     let has_peers =
         is_member || !peers.members.is_empty() || peers.join.is_some() || peers.replica_of.is_some();
-    if has_peers || node.role() != Role::Primary || live.key_rules().has(&flags) {
+    if has_peers || node.log().role() != Role::Primary || live.key_rules().has(&flags) {
         return Ok(());
     }
     if !node.storage().is_memory_only()
-        && Decision::load(&*node.storage().vfs(), node.data_dir())?.has_followed()
+        && Decision::load(&*node.storage().vfs(), node.storage().data_dir())?.has_followed()
     {
         return Ok(());
     }
     live.check_rules(&flags)
         .map_err(|error| Error::invalid(format!("{}; start without the flag first", error.detail())))?;
-    if node.placement().is_some() {
+    if node.topology().placement().is_some() {
         return Ok(());
     }
     runtime.block_on(live.store_rules(flags, None))

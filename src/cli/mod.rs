@@ -43,7 +43,7 @@ use std::{
 };
 
 use clap::{CommandFactory, FromArgMatches, Parser, error::ErrorKind};
-use emberkeep_storage::allocator;
+use emberkeep_storage::internal::allocator;
 
 pub use self::aof::read_append_only;
 use self::{
@@ -51,7 +51,11 @@ use self::{
     serve_flags::ServeFlags,
 };
 use crate::{
-    config::log::LogSettings, name, node::error::Error, observe, resp::RedisConf, settings::Config, system,
+    error::Error,
+    name, observe,
+    resp::RedisConf,
+    settings::{Config, log::LogSettings},
+    system,
 };
 
 /// Runs the program with these arguments, the first being its own name. If they are those of the process, the passwords in
@@ -166,7 +170,7 @@ fn with_sources(mut argv: Vec<OsString>) -> Result<(Vec<OsString>, Vec<sources::
         },
         Some(_) => return Ok((argv, Vec::new())),
     };
-    let given = sources::given(of_serve, &emberkeep_client::input::variable)?;
+    let given = sources::given(of_serve, &emberkeep_client::internal::input::variable)?;
     argv.extend(sources::arguments(&given));
     Ok((argv, given))
 }

@@ -6,11 +6,11 @@ use std::{
 };
 
 use clap::Args;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::{exit::Failed, url::UrlFlag};
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     tool::node,
 };
 

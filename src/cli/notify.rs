@@ -54,11 +54,12 @@ pub(super) fn started(status: &str) {
 /// Keeps the status of a member of a replica set current.
 pub(super) async fn follow_set(node: Arc<Node>) {
     let mut shown = String::new();
-    while node.is_member() && env::var_os("NOTIFY_SOCKET").is_some() {
+    while node.log().is_member() && env::var_os("NOTIFY_SOCKET").is_some() {
         tokio::time::sleep(LOOK_EVERY).await;
         let view = node.log().set_view();
         let problem = view.trouble.as_ref().map(|trouble| &trouble.why).or(view.unready.as_ref());
-        let status = problem.cloned().unwrap_or_else(|| format!("serving as {}", role_name(node.role())));
+        let status =
+            problem.cloned().unwrap_or_else(|| format!("serving as {}", role_name(node.log().role())));
         if status != shown {
             send(&format!("STATUS={}", one_line(&status)));
             shown = status;

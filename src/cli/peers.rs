@@ -8,18 +8,20 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::{Address, PeerKey, input};
-use emberkeep_storage::{Archive, Components, Fsync, holds_data, vfs::Vfs};
+use emberkeep_client::internal::{Address, PeerKey, input};
+use emberkeep_storage::{
+    Components, Fsync,
+    internal::{Archive, holds_data, vfs::Vfs},
+};
 
 use super::notify;
 use crate::{
-    config::PeerSettings,
+    error::{Code, Error, Result},
     http::Loading,
     name,
     net::peers::{PUBLIC_KEY_REFUSED, is_public},
     node::{
         Opening,
-        error::{Code, Error, Result},
         replication::Names,
         role::{Decision, origin::Origin},
     },
@@ -29,7 +31,7 @@ use crate::{
         link,
         peer::Peer,
     },
-    settings::Config,
+    settings::{Config, PeerSettings},
     tool,
 };
 

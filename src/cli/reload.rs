@@ -7,7 +7,8 @@ use std::sync::Arc;
 use tokio::signal::unix::Signal;
 
 use crate::{
-    node::{Node, error::Result},
+    error::Result,
+    node::Node,
     settings::{
         Config,
         live::{needs_restart, reload},

@@ -2,24 +2,26 @@
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
 
-use emberkeep_client::PeerKey;
+use emberkeep_client::internal::PeerKey;
 use emberkeep_storage::{
     Components, Fsync,
-    format::file_name::{LOCK, SNAP_DIR, WAL_DIR},
-    holds_data,
-    ledger::Ledger,
-    vfs::{Vfs, memory::MemoryVfs},
+    internal::{
+        format::file_name::{LOCK, SNAP_DIR, WAL_DIR},
+        holds_data,
+        ledger::Ledger,
+        vfs::{Vfs, memory::MemoryVfs},
+    },
 };
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
 use super::notify;
 use crate::{
+    directory::create_dirs,
+    error::{Code, Error, Result},
     http, name,
     node::{
         Node, Opening,
-        directory::create_dirs,
-        error::{Code, Error, Result},
         recovery::Proposal,
         replication::Names,
         role::{Decision, Formed, Membership},
@@ -30,7 +32,7 @@ use crate::{
         driver::{Driver, Start},
         healing::{DamagedMember, Healing},
         identity::memory_only_id,
-        members::Members,
+        peer_server::Members,
         timing::BOOTSTRAP_PAUSE,
     },
     replication::{follower::Limits, link},
@@ -247,7 +249,7 @@ pub(super) fn take_part(
     loading: &http::Loading,
 ) -> Result<(Driver, Arc<Members>)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot take part in the replica set: {e}"));
-    node.greeting().copy(&loading.greeting);
+    node.topology().greeting().copy(&loading.greeting);
     let driver = Driver::start(node, key, start).map_err(failed)?;
     let members = driver.members();
     Ok((driver, Arc::new(members)))

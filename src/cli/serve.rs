@@ -30,8 +30,11 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::PeerKey;
-use emberkeep_storage::{Components, Fsync, OpenOptions, Role, allocator, vfs::os::OsVfs};
+use emberkeep_client::internal::PeerKey;
+use emberkeep_storage::{
+    Components, Fsync,
+    internal::{OpenOptions, Role, allocator, vfs::os::OsVfs},
+};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -39,7 +42,8 @@ use self::sockets::{Sockets, Transient};
 use super::{exit::Failed, files, key_rules, notify, peers, reload, replica_set, replica_set::Seat};
 use crate::{
     cluster,
-    config::{TlsFiles, threads_on},
+    directory::create_dirs,
+    error::{Code, Error, Result},
     http,
     memory::{pressure, reclaim},
     net::{
@@ -49,14 +53,8 @@ use crate::{
         tls::{Files, Tls},
     },
     node::{
-        Node, NodeOptions, Opening,
-        access::NEEDS_PEER_KEY,
-        directory::create_dirs,
-        error::{Code, Error, Result},
-        replication::Names,
-        traffic::History,
-        upgrade::FORMAT_MIN,
-        users::DEFAULT_USER,
+        Node, NodeOptions, Opening, access::NEEDS_PEER_KEY, replication::Names, traffic::History,
+        upgrade::FORMAT_MIN, users::DEFAULT_USER,
     },
     observe::{self, startup},
     replica_set::{
@@ -65,7 +63,7 @@ use crate::{
     },
     replication::{link, messages},
     resp::{self, EarlyClient, LoadState, PortOptions, RedisConf},
-    settings::Config,
+    settings::{Config, TlsFiles, threads_on},
 };
 
 /// Time between two progress reports of a recovery, and before the first.
@@ -155,18 +153,18 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             })
         })
         .map_err(|error| Failed::not_started(error, &config.engine.data_dir))?;
-    node.set_names(names);
+    node.log().set_names(names);
     startup.step_down_if_replaced(&node, &loading.search)?;
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
     notices.abort();
-    node.protect(operator_key.as_deref(), config.access.insecure_no_auth);
-    node.set_rate_limit(config.access.rate_limit);
+    node.access().protect(operator_key.as_deref(), config.access.insecure_no_auth);
+    node.access().set_rate_limit(config.access.rate_limit);
     node.access().set_protected_mode(config.is_protected);
-    if operator_key.is_some() && node.role() == Role::Primary {
-        node.mark_protected()?;
+    if operator_key.is_some() && node.log().role() == Role::Primary {
+        node.access().mark_protected()?;
     }
-    node.on_log_level(observe::set_log_level);
+    node.live().on_log_level(observe::set_log_level);
     crate::resp::manual::publish(&node);
     if let Some(tls) = tls.clone() {
         node.monitor().on_certificate_expiry(move || tls.expiry());
@@ -180,7 +178,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     node.traffic().unread.set_max(config.unread_max);
     runtime.spawn(sample_traffic(node.clone()).boxed());
     runtime.spawn(reload::on_hangup(hangups, node.clone(), read, reread).boxed());
-    config.zone.iter().for_each(|zone| node.greeting().set_zone(zone));
+    config.zone.iter().for_each(|zone| node.topology().greeting().set_zone(zone));
     let is_new = format::begin(
         &node,
         seat.as_ref(),
@@ -201,7 +199,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     config.peers.node_id.iter().for_each(|name| node.log().set_name(name));
     if is_attached {
         // Other nodes reconnect later, and ask for every message since this startup.
-        if seat.is_some() || node.placement().is_some() {
+        if seat.is_some() || node.topology().placement().is_some() {
             node.messages.keep();
         }
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
@@ -218,9 +216,9 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             .map(|at| at.port()),
         ..seat
     });
-    node.replication().read_index.set_level(config.read_level);
+    node.log().replication().read_index.set_level(config.read_level);
     if config.allows_one && seat.is_some() {
-        node.replication().leader_lease().allow_one();
+        node.log().replication().leader_lease().allow_one();
     }
     let member = seat.map(|seat| replica_set::take_part(&node, seat, key.clone(), &loading)).transpose()?;
     let (member, members) = member.unzip();
@@ -233,7 +231,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         runtime.spawn(node.live().clone().keep().boxed());
     }
     if is_attached && config.peers.join.is_some() {
-        node.await_cluster();
+        node.topology().await_cluster();
     }
     if config.allows_unreplicated {
         node.topology().allow_unreplicated();
@@ -269,8 +267,8 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     drop(stop(recovering));
     // This node may have found its successor by itself meanwhile.
     if let Some(successor) = loading.search.noticed().filter(|_| is_attached)
-        && let Err(error) = node.hand_over(successor)
-        && node.role() == Role::Primary
+        && let Err(error) = node.topology().hand_over(successor)
+        && node.log().role() == Role::Primary
     {
         return Err(error.into());
     }
@@ -437,7 +435,7 @@ async fn serve(
         config.tls.is_some(),
         &redis_line,
         (redis_threads, address.map(|_| config.http.threads)),
-        config.memory_percent.filter(|_| node.stats().max_bytes == config.engine.max_bytes),
+        config.memory_percent.filter(|_| node.storage().stats().max_bytes == config.engine.max_bytes),
     );
     if config.redis_server.is_some() {
         block += "* Ready to accept connections tcp\n";
@@ -467,7 +465,7 @@ async fn serve(
         std::process::exit(130);
     };
     tokio::spawn(second_signal.boxed());
-    node.announce_shutdown();
+    node.monitor().announce_shutdown();
     node.config().flush_clock_lag().await;
     if let Some(member) = member {
         member.hand_over().await;
@@ -494,7 +492,7 @@ async fn close(node: &Node, restarts: bool) -> Result<()> {
 pub(super) fn load_tls(files: &TlsFiles) -> Result<Arc<Tls>> {
     let TlsFiles { cert, key, client_ca } = files.clone();
     // Other nodes may require a client certificate.
-    emberkeep_client::transport::present_certificate(cert.clone(), key.clone());
+    emberkeep_client::internal::present_certificate(cert.clone(), key.clone());
     Tls::load(Files { cert, key, client_ca }).map_err(Error::invalid)
 }
 

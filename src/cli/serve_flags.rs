@@ -3,9 +3,9 @@
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
 use crate::{
-    config::memory::MemoryLimit,
-    node::{Policy, error::Result},
-    settings::{Config, Limit, ROWS},
+    error::Result,
+    node::Policy,
+    settings::{Config, Limit, ROWS, memory::MemoryLimit},
 };
 
 /// The flags of `serve`.

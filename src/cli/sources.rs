@@ -8,13 +8,13 @@
 use std::{collections::BTreeMap, ffi::OsString, fmt, path::Path};
 
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, error::ErrorKind, parser::ValueSource};
-use emberkeep_client::input;
+use emberkeep_client::internal::input;
 use toml::de::{DeTable, DeValue};
 
 use super::{secrets, serve_flags::ServeFlags};
 use crate::{
+    error::{Error, Result},
     name,
-    node::error::{Error, Result},
 };
 
 /// Other environment variables that are read, and their flags.

@@ -10,8 +10,9 @@ use clap::{Args, Subcommand};
 
 use super::exit::Failed;
 use crate::{
+    error::Error,
     name,
-    node::{error::Error, text::decode64},
+    text::decode64,
     tool::offline::{Selection, Tool, nobody_reads},
 };
 
@@ -194,7 +195,7 @@ fn with(common: ToolFlags, run: impl FnOnce(&mut Tool<'_>) -> Result<u8, Error>)
         (Err(e), _) => Err(Failed::of_a_tool(e)),
         (Ok(_), Err(e)) if e.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
         (Ok(_), Err(e)) => {
-            Err(Error::new(crate::node::error::Code::Io, format!("cannot write the output: {e}")).into())
+            Err(Error::new(crate::error::Code::Io, format!("cannot write the output: {e}")).into())
         }
         (Ok(code), Ok(())) => Ok(ExitCode::from(code)),
     }

@@ -3,14 +3,13 @@
 use std::{net::IpAddr, str::FromStr};
 
 use clap::Args;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::secrets::without_logins;
 use crate::{
+    error::{Error, Result},
     name,
-    node::error::{Error, Result},
-    settings::Config,
-    settings::parse_port,
+    settings::{Config, parse_port},
     tool::{import::address::Address as RedisAddress, node},
 };
 
@@ -69,7 +68,10 @@ fn own_server() -> Option<Result<Address>> {
 
 /// Reads an environment variable. Ignores `tcp://…`, which Kubernetes puts in `EMBERKEEP_PORT` for a service of that name.
 fn variable(name: &str) -> Option<String> {
-    emberkeep_client::input::variable(name)?.into_string().ok().filter(|value| !value.starts_with("tcp://"))
+    emberkeep_client::internal::input::variable(name)?
+        .into_string()
+        .ok()
+        .filter(|value| !value.starts_with("tcp://"))
 }
 
 /// The server of a tool that speaks the Redis protocol.

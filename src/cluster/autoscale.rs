@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use emberkeep_client::SLOTS;
+use emberkeep_client::internal::SLOTS;
 use tokio::time::{Instant, sleep};
 
 use super::handlers::Cluster;
@@ -46,7 +46,7 @@ impl Cluster {
     async fn size_while_leading(&self, settings: &Autoscale) {
         let (mut memory, mut history) = (Memory::default(), LoadHistory::default());
         while self.leads() {
-            let (node, placement) = (self.node.clone(), self.node.placement());
+            let (node, placement) = (self.node.clone(), self.node.topology().placement());
             let slots = match placement {
                 Some(_) => *self.settled_slots.lock(),
                 None => Some(SLOTS.into()),

@@ -10,12 +10,13 @@
 //!
 //! A member whose set may have been replaced waits in the same way. If it leads, it asks the other sets again, and needs no fence.
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::future::join_all;
 
 use super::handlers::Cluster;
 use crate::{
-    node::{error::Result, replication::show_id, run_blocking},
+    error::Result,
+    node::{replication::show_id, run_blocking},
     replication::status::Status,
 };
 
@@ -46,8 +47,8 @@ impl Cluster {
             }
             if !node.topology().may_be_replaced() {
                 // First, because the followers drop their own claims behind the fence.
-                node.wait_for(node.topology().store_claim()?).await?;
-                node.wait_for(node.topology().set_fenced(true)?).await?;
+                node.log().wait_for(node.topology().store_claim()?).await?;
+                node.log().wait_for(node.topology().set_fenced(true)?).await?;
             }
         } else if !self.has_caught_up(target).await || self.leads() {
             // The new run of a promotion would count as having caught up.
@@ -75,7 +76,7 @@ impl Cluster {
 
     /// The status of the node that takes the writes. A replica may follow any member of a set.
     async fn primary_status(&self) -> Option<Status> {
-        let status = self.transport.status(self.node.upstream()?.takes_writes()).await.ok()?;
+        let status = self.transport.status(self.node.log().upstream()?.takes_writes()).await.ok()?;
         if status.is_primary() {
             return Some(status);
         }

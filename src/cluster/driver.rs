@@ -14,7 +14,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey, slot_of};
+use emberkeep_client::internal::{Address, PeerKey, slot_of};
 use futures_util::FutureExt;
 use tokio::{
     task::JoinHandle,
@@ -33,16 +33,16 @@ use super::{
     survey::survey,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
         cluster::LEFT,
-        error::{Code, Error, Result},
         operations::{Kind, Progress},
         replication::Advertised,
         upgrade::FORMAT_MAX,
     },
     placement::{FIRST, Map, Placement, Slots},
-    replica_set::members::Members,
+    replica_set::peer_server::Members,
 };
 
 /// The driver checks for work at least this often.
@@ -59,7 +59,7 @@ pub(super) const FROZEN_MAX: Duration = Duration::from_secs(4);
 ///
 /// # Errors
 /// If the system refuses a thread.
-pub fn start(
+pub(crate) fn start(
     node: &Arc<Node>,
     members: Option<Arc<Members>>,
     key: Option<PeerKey>,
@@ -159,6 +159,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
         }
         let settled = cluster
             .node
+            .topology()
             .placement()
             .filter(|placement| !placement.is_changing() && memory.sweeping.is_none());
         *cluster.settled_slots.lock() = settled.and(memory.kept.as_ref()).map(Slots::len);
@@ -207,7 +208,7 @@ impl Cluster {
             };
             node.live().inherit(inheritance).await?;
             let learnt = node.topology().learn(common, Some(number))?;
-            node.wait_for(learnt).await?;
+            node.log().wait_for(learnt).await?;
             tracing::info!("this replica set is in the cluster, number={number}");
         }
         Ok(())
@@ -232,7 +233,7 @@ impl Cluster {
     }
 
     fn join_request(&self, asked: &Address) -> Result<Request> {
-        let settings = self.node.settings();
+        let settings = self.node.storage().settings();
         Ok(Request::Join {
             data_set: self.data_set()?,
             nodes: self.own_names(),
@@ -297,7 +298,7 @@ impl Cluster {
         let must_yield = self.node.topology().take_wish_to_flush();
         self.watch_frozen(memory, placement);
         match self.node.topology().store_claim() {
-            Ok(stored) => self.node.wait_for(stored).await?,
+            Ok(stored) => self.node.log().wait_for(stored).await?,
             // The report must not depend on room on the disk.
             Err(error) => tracing::debug!("the takeover of this set is not stored yet: {error}"),
         }
@@ -313,7 +314,8 @@ impl Cluster {
             // The search before this report may have found the previous map outdated.
             self.node.topology().trust_map();
         }
-        let Some(placement) = self.node.placement().filter(|_| !self.node.topology().is_fenced()) else {
+        let Some(placement) = self.node.topology().placement().filter(|_| !self.node.topology().is_fenced())
+        else {
             return Ok(());
         };
         if !placement.map.sets.contains_key(&placement.own) {
@@ -324,7 +326,7 @@ impl Cluster {
         if may_consult {
             self.cancel_moves(memory, &placement, must_yield).await?;
         }
-        let size = (self.node.stats().max_bytes, placement.map.weights());
+        let size = (self.node.storage().stats().max_bytes, placement.map.weights());
         if memory.size != size {
             memory.size = size;
             self.withdraw_failure(placement.own);
@@ -383,7 +385,7 @@ impl Cluster {
             // A fenced set is accepted when its rival is down, which a replaced one must not be.
             self.step_down_if_known_replaced(None).await?;
             self.node.topology().note_conflict(refusal.detail());
-            self.node.wait_for(self.node.topology().set_fenced(true)?).await?;
+            self.node.log().wait_for(self.node.topology().set_fenced(true)?).await?;
         }
         outcome
     }
@@ -391,7 +393,7 @@ impl Cluster {
     /// Lifts the fence of a copy, whose map is now known to be current.
     async fn confirm_map(&self) -> Result<()> {
         if self.node.topology().is_fenced() {
-            self.node.wait_for(self.node.topology().set_fenced(false)?).await?;
+            self.node.log().wait_for(self.node.topology().set_fenced(false)?).await?;
             tracing::info!(
                 "the cluster has confirmed the map of this replica set, which now serves its keys"
             );
@@ -448,7 +450,9 @@ impl Cluster {
         if memory.taking.take_if(|taking| taking.is_finished()).is_some() {
             memory.kept = None;
         }
-        let Some(placement) = self.node.placement().filter(|_| memory.taking.is_none()) else { return };
+        let Some(placement) = self.node.topology().placement().filter(|_| memory.taking.is_none()) else {
+            return;
+        };
         let Some((mut id, listed)) = placement.coming() else { return };
         let (cluster, placement, listed) = (self.clone(), placement.clone(), listed.clone());
         // From now on entries of these slots are here.
@@ -488,7 +492,9 @@ impl Cluster {
             memory.kept = None;
         }
         // A move that begins after this check begins a new attempt, which ends the sweep.
-        let Some(placement) = self.node.placement().filter(|placement| placement.coming().is_none()) else {
+        let Some(placement) =
+            self.node.topology().placement().filter(|placement| placement.coming().is_none())
+        else {
             return;
         };
         let kept = placement.owned();

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use foca::{
     AccumulatingRuntime, BroadcastHandler, Config, Foca, Identity, Invalidates, PostcardCodec, Timer,
 };
@@ -184,12 +184,12 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
                 others.into_iter().for_each(|other| cluster.send_gossip(other, Vec::new()));
                 continue;
             };
-            let stats = cluster.node.stats();
+            let stats = cluster.node.storage().stats();
             let before = std::mem::replace(&mut reads, stats.hits + stats.misses);
             let hint = Hint {
                 node: own.to_string(),
-                at: cluster.node.now().0,
-                epoch: cluster.node.placement().map_or(0, |placement| placement.map.epoch),
+                at: cluster.node.storage().now().0,
+                epoch: cluster.node.topology().placement().map_or(0, |placement| placement.map.epoch),
                 reads: (reads - before.min(reads)) / PUBLISH_EVERY.as_secs(),
                 bytes: stats.bytes,
                 spares: cluster.callers(),
@@ -203,7 +203,7 @@ pub(super) async fn gossip(cluster: Arc<Cluster>, mut messages: mpsc::Receiver<B
             }
             // Silent nodes get requests last.
             let silent = others.iter().filter(|other| cluster.hints.is_up(other) == Some(false));
-            silent.for_each(|node| cluster.node.avoid(node));
+            silent.for_each(|node| cluster.node.topology().avoid(node));
         }
         if let Some((_, gossip)) = &mut gossip {
             gossip.tick();
@@ -223,7 +223,7 @@ impl Cluster {
             let sent = cluster.transport.call(&to, None, GOSSIP, message, DELIVERY_MAX).await;
             // The gossip reports only nodes as down that it has met.
             if sent.is_err() && cluster.hints.is_up(&to).is_none() {
-                cluster.node.avoid(&to);
+                cluster.node.topology().avoid(&to);
             }
         });
     }
@@ -231,7 +231,7 @@ impl Cluster {
     /// The address of this node, and those of all others in the cluster. `None`: it is alone, or does not know them yet. A read
     /// replica has no address in the map. With that of its primary, it would get the primary declared dead.
     pub(super) fn nodes(&self) -> Option<(Option<Address>, Vec<Address>)> {
-        let (set, placement) = (self.node.replica_set(), self.node.placement());
+        let (set, placement) = (self.node.log().replica_set(), self.node.topology().placement());
         let sets = || placement.iter().flat_map(|placement| &placement.map.sets);
         let is_listed = set.members.contains_key(&set.own) || self.leads();
         let own = set.members.get(&set.own).map(|own| own.http.clone()).or_else(|| {
@@ -248,7 +248,7 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::inner::random::Random;
+    use emberkeep_storage::internal::random::Random;
 
     use super::*;
     use crate::cluster::hints::HINT_MAX;

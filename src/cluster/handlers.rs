@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::{Address, slot_of};
-use emberkeep_storage::Role;
+use emberkeep_client::internal::{Address, slot_of};
+use emberkeep_storage::internal::Role;
 use futures_util::future::join_all;
 use tokio::{
     runtime::Handle,
@@ -25,17 +25,17 @@ use super::{
     sets::{Transport, ask, check_reachable},
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
         cluster::ClusterMetadata,
-        error::{Code, Error, Result},
         replication::{Advertised, show_id},
         role::Claim,
         run_blocking,
         upgrade::too_new,
     },
     placement::{FIRST, Map, Placement, Set},
-    replica_set::{members::Members, message},
+    replica_set::{message, peer_server::Members},
     sync::Mutex,
 };
 
@@ -129,7 +129,7 @@ impl Cluster {
 
     /// Whether this node is the primary of its set.
     pub(super) fn leads(&self) -> bool {
-        self.node.role() == Role::Primary
+        self.node.log().role() == Role::Primary
     }
 
     /// The nodes of this set as they name themselves, the primary first.
@@ -138,8 +138,8 @@ impl Cluster {
             http: node.http.to_string(),
             resp: node.resp.as_ref().map(Address::to_string),
         };
-        let nodes: Vec<Named> = self.node.replica_set().nodes().into_iter().map(named).collect();
-        let names = self.node.names();
+        let nodes: Vec<Named> = self.node.log().replica_set().nodes().into_iter().map(named).collect();
+        let names = self.node.log().names();
         if nodes.is_empty() {
             vec![Named { http: names.http.clone(), resp: names.resp.clone() }]
         } else {
@@ -194,7 +194,7 @@ impl Cluster {
             return Err(self.step_down(self.successor_in(&common.map)).await);
         }
         let learnt = self.node.topology().learn(common, None)?;
-        self.node.wait_for(learnt).await?;
+        self.node.log().wait_for(learnt).await?;
         self.news.notify_one();
         Ok(())
     }
@@ -210,13 +210,14 @@ impl Cluster {
             if !self.leads() {
                 return Ok(Reply::Ask(
                     self.node
+                        .log()
                         .upstream()
                         .map(|up| Advertised { http: up.primary, resp: up.resp })
                         .into_iter()
                         .collect(),
                 ));
             }
-            let placement = self.node.placement();
+            let placement = self.node.topology().placement();
             if placement.as_ref().is_some_and(|placement| placement.is_awaited()) {
                 return Err(Error::new(Code::Behind, "this replica set waits to join a cluster itself"));
             }
@@ -295,7 +296,7 @@ impl Cluster {
     }
 
     fn check_limits(&self, max_key: u64, max_value: u64) -> Result<()> {
-        let own = self.node.settings();
+        let own = self.node.storage().settings();
         let (own_key, own_value) = (own.max_key_bytes as u64, own.max_value_bytes as u64);
         if (max_key, max_value) == (own_key, own_value) {
             return Ok(());
@@ -306,7 +307,7 @@ impl Cluster {
 
     /// Refuses a single node if keys would move to it from a replicated set. One that is listed only repeats its request.
     fn check_lone(&self, data_set: &str) -> Result<()> {
-        let placement = self.node.placement();
+        let placement = self.node.topology().placement();
         let mut sets = placement.iter().flat_map(|placement| placement.map.sets.values());
         let is_replicated = self.own_names().len() > 1 || sets.clone().any(|set| set.nodes.len() > 1);
         if !is_replicated || sets.any(|set| set.data_set == data_set) {
@@ -331,7 +332,7 @@ impl Cluster {
         }
         let is_listed =
             |placement: Arc<Placement>| placement.map.sets.values().any(|set| set.data_set == data_set);
-        let was_promoted = if self.node.placement().is_some_and(is_listed) {
+        let was_promoted = if self.node.topology().placement().is_some_and(is_listed) {
             let node = self.node.clone();
             run_blocking(move || node.topology().was_promoted()).await.unwrap_or(false)
         } else {
@@ -353,7 +354,7 @@ impl Cluster {
             }
             map.join(data_set, 1, nodes).map_err(Error::invalid)
         })?;
-        self.node.wait_for(barrier).await?;
+        self.node.log().wait_for(barrier).await?;
         self.news.notify_one();
         Ok(Reply::Joined(number, self.committed_map().await?))
     }
@@ -377,7 +378,7 @@ impl Cluster {
     /// Sends the decisions of this set, the first, to all sets that answer. Without this they would ask within a second.
     pub async fn tell_all(&self) {
         let (Some(placement), Ok(Some(common))) =
-            (self.node.placement(), self.node.topology().common().await)
+            (self.node.topology().placement(), self.node.topology().common().await)
         else {
             return;
         };
@@ -466,7 +467,7 @@ impl Cluster {
         if let Some(Reporter { run, .. }) = reporter
             && known.is_some_and(|known| takes_over || is_unlisted(known))
         {
-            self.node.wait_for(self.node.topology().record_takeover(number, run)?).await?;
+            self.node.log().wait_for(self.node.topology().record_takeover(number, run)?).await?;
         }
         if known.is_some_and(|known| known.nodes != nodes || takes_over) {
             return self.decide(|placement| placement.map.report(number, nodes)).await;
@@ -478,7 +479,7 @@ impl Cluster {
     }
 
     pub(super) fn placement(&self) -> Result<Arc<Placement>> {
-        self.node.placement().ok_or_else(no_cluster)
+        self.node.topology().placement().ok_or_else(no_cluster)
     }
 
     /// Changes the placement on the first set. Returns when the change is committed.
@@ -489,7 +490,7 @@ impl Cluster {
             placement.frozen.retain(|id| placement.map.moves.contains_key(id));
             Ok(())
         })?;
-        self.node.wait_for(barrier).await?;
+        self.node.log().wait_for(barrier).await?;
         self.news.notify_one();
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::mpsc::{self, error::TrySendError},
@@ -57,7 +57,7 @@ pub(super) struct Hints {
 
 impl Hints {
     /// Also returns the receiver of the queued messages.
-    pub fn new() -> (Hints, mpsc::Receiver<Bytes>) {
+    pub(super) fn new() -> (Hints, mpsc::Receiver<Bytes>) {
         let (messages, received) = mpsc::channel(WAITING_MAX);
         (Hints { heard: Arc::default(), messages }, received)
     }
@@ -66,7 +66,7 @@ impl Hints {
     ///
     /// # Errors
     /// A text, if this node does not take part in gossip.
-    pub fn receive(&self, message: Bytes) -> Result<(), String> {
+    pub(super) fn receive(&self, message: Bytes) -> Result<(), String> {
         match self.messages.try_send(message) {
             Err(TrySendError::Closed(_)) => Err("this node does not take part in gossip".to_owned()),
             Ok(()) | Err(TrySendError::Full(_)) => Ok(()),
@@ -74,14 +74,14 @@ impl Hints {
     }
 
     /// The hints that are not outdated.
-    pub fn list(&self) -> Vec<Hint> {
+    pub(super) fn list(&self) -> Vec<Hint> {
         let mut heard = self.heard.lock();
         heard.hints.retain(|_, (_, at)| at.elapsed() < HINT_MAX);
         heard.hints.values().map(|(hint, _)| hint.clone()).collect()
     }
 
     /// Whether a node answers. `None`: this one has not heard from any other node yet.
-    pub fn is_up(&self, node: &Address) -> Option<bool> {
+    pub(super) fn is_up(&self, node: &Address) -> Option<bool> {
         let heard = self.heard.lock();
         heard.knows_others.then(|| heard.up.contains(&node.to_string()))
     }

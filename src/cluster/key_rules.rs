@@ -9,11 +9,9 @@ use super::{
     message::{Reply, Request},
     users::{TELL_MAX, unexpected_answer},
 };
-use crate::node::{
-    ForwardRules,
-    access::Caller,
+use crate::{
     error::{Code, Error, Result},
-    key_rules::RulesChange,
+    node::{ForwardRules, access::Caller, key_rules::RulesChange},
 };
 
 impl Cluster {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes};
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -15,7 +15,7 @@ use crate::node::{
 };
 
 /// The protocol is the same as within a replica set.
-pub use crate::replica_set::message::PROTOCOL;
+pub(crate) use crate::replica_set::message::PROTOCOL;
 
 /// The kind of a [`Request`], in JSON.
 pub(super) const ASK: u8 = 1;
@@ -45,7 +45,7 @@ pub(super) struct Named {
 
 impl Named {
     /// Its addresses, for a node that reaches it at `host`.
-    pub fn seen_from(&self, host: &str) -> Option<Advertised> {
+    pub(super) fn seen_from(&self, host: &str) -> Option<Advertised> {
         let http = Address::named(&self.http, host).ok()?;
         let resp = self.resp.as_ref().and_then(|resp| Address::named(resp, host).ok());
         Some(Advertised { http, resp })
@@ -156,7 +156,7 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    pub(super) fn upgraded(outcome: crate::node::error::Result<()>) -> Reply {
+    pub(super) fn upgraded(outcome: crate::error::Result<()>) -> Reply {
         Reply::Upgraded(outcome.map_err(|error| error.detail().to_owned()))
     }
 }
@@ -186,15 +186,15 @@ pub(super) struct NextPiece {
 }
 
 impl NextPiece {
-    pub fn first(id: u64) -> NextPiece {
+    pub(super) fn first(id: u64) -> NextPiece {
         NextPiece { id, begins: true, wants_time: true, wants_left: true }
     }
 
-    pub fn further(id: u64) -> NextPiece {
+    pub(super) fn further(id: u64) -> NextPiece {
         NextPiece { begins: false, ..NextPiece::first(id) }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(11);
         bytes.put_u64_le(self.id);
         bytes.put_u8(self.begins.into());
@@ -203,7 +203,7 @@ impl NextPiece {
         bytes
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<NextPiece, String> {
+    pub(super) fn decode(mut bytes: Bytes) -> Result<NextPiece, String> {
         let cut = |_| "the message is cut off".to_owned();
         Ok(NextPiece {
             id: bytes.try_get_u64_le().map_err(cut)?,
@@ -231,7 +231,7 @@ const HAS_TIME: u64 = u64::MAX;
 const HAS_LEFT: u64 = u64::MAX - 1;
 
 impl Piece {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(40 + self.entries.len());
         let fields = [self.now.map(|now| [HAS_TIME, now.0]), self.left.map(|left| [HAS_LEFT, left])];
         fields.into_iter().flatten().flatten().for_each(|number| bytes.put_u64_le(number));
@@ -240,7 +240,7 @@ impl Piece {
         bytes
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Piece, String> {
+    pub(super) fn decode(mut bytes: Bytes) -> Result<Piece, String> {
         let (mut now, mut left) = (None, None);
         loop {
             let mut number = || bytes.try_get_u64_le().map_err(|_| "the message is cut off".to_owned());

@@ -52,4 +52,4 @@ mod users;
 mod visitor;
 mod zone_switch;
 
-pub use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};
+pub(crate) use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -36,19 +36,19 @@ pub(super) struct NodeReport {
 
 impl NodeReport {
     /// Waits for no disk and no other node. `name` prints the address of a read replica.
-    pub fn of(node: &Node, name: fn(&Address) -> String) -> NodeReport {
-        let (is_primary, members) = (node.role() == Role::Primary, node.replica_set().members);
-        let mut replicas = node.replicas();
+    pub(super) fn of(node: &Node, name: fn(&Address) -> String) -> NodeReport {
+        let (is_primary, members) = (node.log().role() == Role::Primary, node.log().replica_set().members);
+        let mut replicas = node.log().replicas();
         replicas.retain(|replica| members.values().all(|member| member.http != replica.at.http));
-        let state = match node.upstream().map(|upstream| upstream.link) {
-            _ if node.stats().halted.is_some() => "halted",
-            _ if node.was_removed() => "removed",
+        let state = match node.log().upstream().map(|upstream| upstream.link) {
+            _ if node.storage().stats().halted.is_some() => "halted",
+            _ if node.log().was_removed() => "removed",
             _ if is_primary => "ready",
             Some(Link::Following) => "following",
             Some(Link::Copying(..)) => "copying",
             Some(Link::Connecting(_)) => "connecting",
             Some(Link::Refused(_) | Link::OtherData(_)) => "refused",
-            None if node.is_member() => "waiting",
+            None if node.log().is_member() => "waiting",
             None => "up",
         };
         NodeReport {
@@ -68,7 +68,7 @@ impl NodeReport {
 
     /// # Errors
     /// Why the node has not answered within [`REPORT_MAX`].
-    pub async fn ask(
+    pub(super) async fn ask(
         transport: &dyn Transport,
         node: &Address,
         cluster: Option<&str>,
@@ -78,7 +78,7 @@ impl NodeReport {
 }
 
 fn figures(node: &Node) -> Figures {
-    let (stats, traffic) = (node.stats(), node.traffic());
+    let (stats, traffic) = (node.storage().stats(), node.traffic());
     let (samples, _) = traffic.history.read();
     let recent = &samples[samples.len().saturating_sub(RATE_SECONDS)..];
     let requests: u64 = recent.iter().filter_map(|[requests, ..]| *requests).sum();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::Outgoing;
+use emberkeep_storage::internal::Outgoing;
 use tokio::time::Instant;
 
 use super::pace::Pace;

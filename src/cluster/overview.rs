@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::future::{BoxFuture, join_all};
 
 use super::{
@@ -98,19 +98,23 @@ impl Listing<'_> {
     }
 
     fn own_set(&self) -> Vec<NodeRow> {
-        let (node, set) = (self.node, self.node.replica_set());
-        let mut rows = match node.upstream() {
-            _ if self.cluster.is_none() || node.was_removed() => vec![],
-            _ if node.is_member() => rows_of(&node.monitor().set_state(), &[]),
+        let (node, set) = (self.node, self.node.log().replica_set());
+        let mut rows = match node.log().upstream() {
+            _ if self.cluster.is_none() || node.log().was_removed() => vec![],
+            _ if node.log().is_member() => rows_of(&node.monitor().set_state(), &[]),
             Some(upstream) => self.upstream_rows(&upstream),
             None => vec![],
         };
         let url = set.members.get(&set.own).map_or(&self.own, |member| &member.http).to_string();
-        match rows.iter_mut().find(|row| node.is_member() && row.url == url) {
+        match rows.iter_mut().find(|row| node.log().is_member() && row.url == url) {
             Some(row) => row.is_own = true,
             None => rows.push(NodeRow {
                 is_own: true,
-                lag_ms: node.staleness().filter(|age| *age != AGE_UNKNOWN).map(|age| age.as_millis() as u64),
+                lag_ms: node
+                    .log()
+                    .staleness()
+                    .filter(|age| *age != AGE_UNKNOWN)
+                    .map(|age| age.as_millis() as u64),
                 role: self.is_read_replica().then(|| READ_REPLICA.to_owned()),
                 ..unknown(url)
             }),
@@ -132,7 +136,7 @@ impl Listing<'_> {
     }
 
     fn is_read_replica(&self) -> bool {
-        !self.node.is_member() && self.node.role() == Role::Replica
+        !self.node.log().is_member() && self.node.log().role() == Role::Replica
     }
 
     fn other_set(&self, number: u16, set: &Set) -> SetRows {

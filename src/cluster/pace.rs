@@ -50,13 +50,16 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Creates the pace for a move that follows the log from this LSN on.
-    pub fn new(lsn: u64) -> Pace {
+    pub(super) fn new(lsn: u64) -> Pace {
         let (now, window) = Default::default();
         Pace { marks: [(lsn, 0)].into(), now, window, has_caught_up: false, rate: None }
     }
 
     /// Returns the limit for the writers, in bytes per second.
-    pub fn note(&mut self, Sample { at, piece_len, admitted, appended, followed }: Sample) -> Option<f64> {
+    pub(super) fn note(
+        &mut self,
+        Sample { at, piece_len, admitted, appended, followed }: Sample,
+    ) -> Option<f64> {
         let admitted = admitted.max(self.now.admitted);
         self.marks.push_back((appended, admitted));
         let sent = followed.map(|lsn| self.cost_up_to(lsn));
@@ -72,7 +75,7 @@ impl Pace {
     }
 
     /// Estimates the bytes that are left, if the entries of the move have `entry_bytes`.
-    pub fn bytes_left(&self, entry_bytes: u64) -> u64 {
+    pub(super) fn bytes_left(&self, entry_bytes: u64) -> u64 {
         match self.now.sent {
             None => entry_bytes.saturating_sub(self.now.piece_bytes).saturating_add(self.now.admitted),
             Some(sent) => self.now.admitted.saturating_sub(sent),

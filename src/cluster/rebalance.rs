@@ -5,15 +5,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use emberkeep_client::SLOTS;
+use emberkeep_client::internal::SLOTS;
 
 use super::{
     handlers::Cluster,
     setbacks::{BACKOFF_MAX, Pair, Setbacks},
 };
 use crate::{
+    error::Result,
     node::{
-        error::Result,
         operations::{Kind, Progress, UNDO_AFTER},
         replication::Advertised,
     },
@@ -80,9 +80,7 @@ impl Cluster {
                 state.due.clear();
             } else {
                 let is_able = |set| !inputs.silent.contains(&set) && !inputs.resting.contains(&set);
-                map.plan_between(|from, to| {
-                    is_able(from) && is_able(to) && !inputs.in_backoff.contains(&(from, to))
-                });
+                map.plan(|from, to| is_able(from) && is_able(to) && !inputs.in_backoff.contains(&(from, to)));
             }
             self.publish(known.epoch, map).await?;
             (state.planned_for, state.weights) = (Some(inputs), known.weights());
@@ -159,7 +157,7 @@ impl Cluster {
 
     fn bytes_of(&self, set: u16) -> u64 {
         match set {
-            FIRST => self.node.stats().bytes,
+            FIRST => self.node.storage().stats().bytes,
             _ => self.node.topology().survey.answers().get(&Some(set)).map_or(0, |state| state.memory.bytes),
         }
     }
@@ -230,7 +228,7 @@ mod tests {
         let mut map = Map::of_one("1".to_owned(), vec![]);
         map.join("2", 1, vec![]).unwrap();
         assert_eq!(weight_that_ends(&map, (1, 2)), (2, 0));
-        map.plan(|_| true);
+        map.plan(|_, _| true);
         map.complete(map.epoch);
         let (set, weight) = weight_that_ends(&map, (1, 2));
         map.weigh(set, weight).unwrap();
@@ -243,14 +241,14 @@ mod tests {
         ["2", "3"].into_iter().for_each(|set| drop(map.join(set, 1, vec![])));
         for (set, weight) in [(2, 1), (2, 4), (2, 1), (1, 3), (3, 0)] {
             map.weigh(set, weight).unwrap();
-            map.plan(|_| true);
+            map.plan(|_, _| true);
             while let Some((id, listed)) = map.moves.clone().pop_first() {
                 let (pair, mut advised) = ((listed.from, listed.to), map.clone());
                 let (set, weight) = weight_that_ends(&map, pair);
                 advised.weigh(set, weight).unwrap();
                 assert!(!advised.due().contains_key(&pair), "{pair:?} {:?}", advised.weights());
                 map.complete(id);
-                map.plan(|_| true);
+                map.plan(|_, _| true);
             }
         }
     }

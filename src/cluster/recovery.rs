@@ -15,8 +15,8 @@ mod planning;
 
 use std::time::Duration;
 
-use emberkeep_client::Address;
-use emberkeep_storage::random::{Random, os_seed};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::random::{Random, os_seed};
 use futures_util::future::join_all;
 
 use self::{
@@ -24,11 +24,13 @@ use self::{
     planning::{Report, Situation},
 };
 use super::handlers::Cluster;
-use crate::node::{
-    Node, Topology,
+use crate::{
     error::{Code, Error, Result},
-    operations::Kind,
-    recovery::{RecoveryStep, Survivor},
+    node::{
+        Node, Topology,
+        operations::Kind,
+        recovery::{RecoveryStep, Survivor},
+    },
 };
 
 /// The timeout of a step, which may wait for a disk.
@@ -87,7 +89,7 @@ pub(crate) async fn coordinate(
     let settled = Situation::of(zone, &own, &stopped).map_err(interrupted)?;
     settled.check_survivors(allows_missing).map_err(interrupted)?;
 
-    let mut plans = settled.plans(emberkeep_client::peer::nonce(), || random.next_u64() | 1);
+    let mut plans = settled.plans(emberkeep_client::internal::peer::nonce(), || random.next_u64() | 1);
     let not_awaited = inquiry.not_awaited(&stopped);
     plans.iter_mut().for_each(|(_, plan)| plan.nodes.extend_from_slice(&not_awaited));
     // The founders come last, because one of release 0.2.0 acts on any stored plan.

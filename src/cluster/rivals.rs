@@ -5,7 +5,7 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
@@ -15,12 +15,8 @@ use super::{
     sets::{STILL_ANSWERS, Transport},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        role::origin::REPLACED,
-        run_blocking,
-        takeover::Replaced,
-    },
+    error::{Code, Error, Result},
+    node::{role::origin::REPLACED, run_blocking, takeover::Replaced},
     placement::{Advertised, FIRST, Map, Set},
     replication::{peer::NoReply, status::Status},
 };
@@ -61,7 +57,7 @@ impl Cluster {
 
     /// The successor in a `map` that records a takeover of this set. No node is asked, because this one would take writes meanwhile.
     pub(super) fn successor_in(&self, map: &Map) -> Replaced {
-        let Some(own) = self.node.placement() else { return Replaced::InPlace };
+        let Some(own) = self.node.topology().placement() else { return Replaced::InPlace };
         let (known, listed) = (own.map.nodes(own.own), map.nodes(own.own));
         let is_in_place = listed.iter().any(|node| known.iter().any(|known| known.http == node.http));
         listed
@@ -81,7 +77,7 @@ impl Cluster {
     /// Ends a takeover of the first set, which all others have reported to.
     pub(super) async fn end_own_takeover(&self) -> Result<()> {
         let topology = self.node.topology();
-        self.node.wait_for(topology.record_takeover(FIRST, topology.short_run())?).await?;
+        self.node.log().wait_for(topology.record_takeover(FIRST, topology.short_run())?).await?;
         self.end_takeover().await;
         Ok(())
     }
@@ -90,7 +86,7 @@ impl Cluster {
     pub(super) async fn end_takeover(&self) {
         // The stored claim goes first, because after a crash it would override every map.
         let end = async {
-            self.node.wait_for(self.node.topology().erase_claim()?).await?;
+            self.node.log().wait_for(self.node.topology().erase_claim()?).await?;
             self.drop_claim().await
         };
         end.await.unwrap_or_else(warn_of_claim);
@@ -98,7 +94,10 @@ impl Cluster {
 
     /// Drops the claim of a member that follows another one. It would otherwise announce its takeover much later.
     pub(super) async fn leave_claim_to_primary(&self) {
-        if self.members.is_some() && self.node.upstream().is_some() && !self.node.topology().distrusts_map() {
+        if self.members.is_some()
+            && self.node.log().upstream().is_some()
+            && !self.node.topology().distrusts_map()
+        {
             self.drop_claim().await.unwrap_or_else(warn_of_claim);
         }
     }
@@ -134,7 +133,9 @@ impl Cluster {
     /// # Errors
     /// `Fork` if it replaces a set which still answers: it comes from a copy.
     pub(super) async fn accept_map(&self, map: &mut Map) -> Result<()> {
-        let Some(own) = self.node.placement().filter(|own| own.map.epoch < map.epoch) else { return Ok(()) };
+        let Some(own) = self.node.topology().placement().filter(|own| own.map.epoch < map.epoch) else {
+            return Ok(());
+        };
         // The map of a fenced node is outdated, and so may be its own address in it.
         let is_successor = self.node.topology().is_taking_over() && !self.node.topology().is_fenced();
         let takes_over_first = own.own == FIRST && self.members.is_none() && is_successor;

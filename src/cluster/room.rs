@@ -5,16 +5,13 @@
 //! unless its policy is `noeviction`, or the autoscaler drains that set. A full disk refuses writes under every policy, so no
 //! set takes slots that would nearly fill it.
 
-use emberkeep_client::SLOTS;
+use emberkeep_client::internal::SLOTS;
 use futures_util::future::join_all;
 
 use super::{handlers::Cluster, survey::state_of};
 use crate::{
-    node::{
-        Eviction,
-        error::{Code, Error, Result},
-        set_state::Memory,
-    },
+    error::{Code, Error, Result},
+    node::{Eviction, set_state::Memory},
     placement::{Move, Placement, autoscale::CANCEL_FILL},
 };
 
@@ -130,7 +127,7 @@ impl Cluster {
 
     /// Checks the room for `more` bytes. `unspillable` is the part of `more` that may have to stay in memory in spite of a tier.
     fn check_room(&self, placement: &Placement, listed: &Move, more: u64, unspillable: u64) -> Result<()> {
-        let (stats, disk_room) = (self.node.stats(), self.node.monitor().disk_room());
+        let (stats, disk_room) = (self.node.storage().stats(), self.node.monitor().disk_room());
         let memory =
             Memory { max_bytes: stats.max_bytes, bytes: stats.bytes, disk_room, ..Memory::default() };
         if let Some((_, max, needed)) = exceeded([disk_demand(&memory, more)]) {
@@ -164,7 +161,8 @@ impl Cluster {
             self.node.topology().note_shortage(Some(&why));
             return Err(Error::new(Code::CacheFull, why));
         }
-        let refuses = stats.evictions == 0 && !is_leaving || self.node.eviction() == Eviction::NoEviction;
+        let refuses =
+            stats.evictions == 0 && !is_leaving || self.node.storage().eviction() == Eviction::NoEviction;
         let why = format!(
             "set {} has too little memory for its share of the keys, so it {}: raise its {limit}, or lower its weight \
              with `cluster weight`, limit_bytes={max} needed_bytes={needed}",

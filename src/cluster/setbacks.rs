@@ -29,14 +29,14 @@ pub(super) struct Setbacks {
 
 impl Setbacks {
     /// Cancels a move, and begins its backoff.
-    pub fn cancel(&mut self, map: &mut Map, id: u64) {
+    pub(super) fn cancel(&mut self, map: &mut Map, id: u64) {
         if let Some(pair) = map.moves.get(&id).map(|listed| (listed.from, listed.to)) {
             self.failures.insert(pair, (self.count(pair) + 1, Instant::now()));
             map.end(id);
         }
     }
 
-    pub fn complete(&mut self, map: &mut Map, id: u64) {
+    pub(super) fn complete(&mut self, map: &mut Map, id: u64) {
         if let Some(listed) = map.moves.get(&id) {
             self.failures.remove(&(listed.from, listed.to));
             map.complete(id);
@@ -44,24 +44,24 @@ impl Setbacks {
     }
 
     /// Records why a set refuses a move. Withdrawing the reason ends the backoff. Returns whether it was withdrawn.
-    pub fn set_reason(&mut self, set: u16, why: Option<String>) -> bool {
+    pub(super) fn set_reason(&mut self, set: u16, why: Option<String>) -> bool {
         let is_withdrawn = self.reasons.remove(&set).is_some() && why.is_none();
         self.reasons.extend(why.map(|why| (set, why)));
         self.failures.retain(|(_, to), _| *to != set || !is_withdrawn);
         is_withdrawn
     }
 
-    pub fn reason(&self, set: u16) -> Option<String> {
+    pub(super) fn reason(&self, set: u16) -> Option<String> {
         self.reasons.get(&set).cloned()
     }
 
     /// Whether the last move from some set to this one has failed.
-    pub fn has_failed_to(&self, set: u16) -> bool {
+    pub(super) fn has_failed_to(&self, set: u16) -> bool {
         self.failures.keys().any(|(_, to)| *to == set)
     }
 
     /// Whether retries do not help.
-    pub fn is_stuck(&self) -> bool {
+    pub(super) fn is_stuck(&self) -> bool {
         self.is_idle || self.failures.values().any(|(count, _)| *count >= FAILURES_MAX)
     }
 
@@ -69,11 +69,11 @@ impl Setbacks {
         self.failures.get(&pair).map_or(0, |(count, _)| *count)
     }
 
-    pub fn is_resting(&self, set: u16) -> bool {
+    pub(super) fn is_resting(&self, set: u16) -> bool {
         self.failures.iter().any(|((from, to), (_, at))| [*from, *to].contains(&set) && at.elapsed() < PAUSE)
     }
 
-    pub fn in_backoff(&self) -> Vec<Pair> {
+    pub(super) fn in_backoff(&self) -> Vec<Pair> {
         let backoff = |count: u32| BACKOFF_MAX.min(PAUSE * 2_u32.saturating_pow(count - 1));
         let waiting = self.failures.iter().filter(|(_, (count, at))| at.elapsed() < backoff(*count));
         waiting.map(|(pair, _)| *pair).collect()

@@ -7,18 +7,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
 use super::message::{ASK, RECOVER, Reply, Request, STATE, decode, encode};
 use crate::{
-    node::{
-        Node,
-        error::{Code, Error, Result},
-        replication::Advertised,
-        takeover::Replaced,
-        zone_state::ZONE_FIELD,
-    },
+    error::{Code, Error, Result},
+    node::{Node, replication::Advertised, takeover::Replaced, zone_state::ZONE_FIELD},
     replica_set::link::{Link, LinkError},
     replication::{
         failover::successor_in_maps,
@@ -80,7 +75,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub fn new(key: Option<PeerKey>) -> Links {
+    pub(super) fn new(key: Option<PeerKey>) -> Links {
         Links { key, links: Mutex::default() }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 use tokio::time::Instant;
 
 use super::{
@@ -16,11 +16,8 @@ use super::{
     pace::{Pace, Sample},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        operations::UNDO_AFTER,
-        run_blocking,
-    },
+    error::{Code, Error, Result},
+    node::{operations::UNDO_AFTER, run_blocking},
     placement::{FIRST, Placement},
     sync::Mutex,
 };
@@ -70,7 +67,7 @@ impl Cluster {
         let (engine, chosen) = (self.node.engine().clone(), slots.clone());
         let read_out = move || engine.read_out(Arc::new(move |key| chosen.has(slot_of(key))));
         let reader = run_blocking(move || read_out().map_err(Error::from_engine)).await?;
-        let (stats, begun, mut export) = (self.node.stats(), Instant::now(), self.export.lock());
+        let (stats, begun, mut export) = (self.node.storage().stats(), Instant::now(), self.export.lock());
         if export.as_ref().is_none_or(|other| other.id <= id) {
             self.node.topology().throttle().begin(slots.clone());
             *export = Some(Export {
@@ -97,8 +94,8 @@ impl Cluster {
         }
         self.node.topology().throttle().end();
         // After a crash before this commit the slots are served again, and the new set gets no answer.
-        self.node.wait_for(barrier).await?;
-        Ok(Reply::Frozen(self.node.placement_lsn().0))
+        self.node.log().wait_for(barrier).await?;
+        Ok(Reply::Frozen(self.node.topology().placement_lsn().0))
     }
 
     /// Makes sure that this set knows a move: the new set may know it earlier.
@@ -114,7 +111,7 @@ impl Cluster {
 
     /// Releases the log and the writers if the move has ended or is overdue, or this node no longer leads. Returns that move.
     pub(super) fn release_export(&self) -> Option<u64> {
-        let placement = self.node.placement().filter(|_| self.leads());
+        let placement = self.node.topology().placement().filter(|_| self.leads());
         let is_listed =
             |id| placement.as_deref().is_some_and(|now: &Placement| now.map.moves.contains_key(&id));
         let ended =

@@ -18,8 +18,11 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, slot_of};
-use emberkeep_storage::{Chosen, Commit, Cursor, Engine, ErrorKind, Lsn, Moment};
+use emberkeep_client::internal::{Address, slot_of};
+use emberkeep_storage::{
+    Commit, Cursor, Engine, ErrorKind, Lsn,
+    internal::{Chosen, Moment},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -29,8 +32,8 @@ use super::{
     sets::ask,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
-        error::{Code, Error, Result},
         operations::{Kind, Progress, UNDO_AFTER},
         run_blocking,
         skew::Skew,
@@ -119,7 +122,7 @@ impl Cluster {
     }
 
     async fn until_cancelled(&self, id: u64) {
-        while self.node.placement().is_some_and(|now| now.map.moves.contains_key(&id)) {
+        while self.node.topology().placement().is_some_and(|now| now.map.moves.contains_key(&id)) {
             sleep(CANCEL_POLL).await;
         }
     }
@@ -181,7 +184,7 @@ impl Cluster {
     async fn receive(&self, import: &mut Import<'_>, source: &Address) -> Result<()> {
         let Import { placement, id, listed, .. } = *import;
         let (_receiving, frozen_at) = (self.node.topology().receives(), Instant::now());
-        let _awaited = self.node.replication().leader_lease().await_quorum();
+        let _awaited = self.node.log().replication().leader_lease().await_quorum();
         let old = placement.map.nodes(listed.from);
         let (reply, _) =
             ask(&*self.transport, old, Some(&placement.map.cluster), &Request::Freeze(id)).await?;
@@ -197,7 +200,7 @@ impl Cluster {
         self.node.engine().sync().await.map_err(Error::from_commit)?;
         self.sync_remote(placement, id).await?;
         self.consult(placement, &Request::Complete(id)).await?;
-        let now = self.node.placement();
+        let now = self.node.topology().placement();
         let is_ours = now.as_ref().is_some_and(|now| {
             now.map.sets.get(&now.own).is_some_and(|own| !own.slots.is_disjoint(&listed.slots))
         });
@@ -342,7 +345,8 @@ impl Cluster {
         bytes: usize,
         change: impl Fn(&Engine) -> emberkeep_storage::Result<Commit<T>> + Send + Sync + 'static,
     ) -> Result<T> {
-        let (change, _awaited) = (Arc::new(change), self.node.replication().leader_lease().await_quorum());
+        let (change, _awaited) =
+            (Arc::new(change), self.node.log().replication().leader_lease().await_quorum());
         loop {
             let (engine, attempts, change) =
                 (self.node.engine().clone(), self.attempts.clone(), change.clone());
@@ -355,7 +359,7 @@ impl Cluster {
             });
             match changed.await? {
                 Ok(commit) => return commit.await.map(|done| done.outcome).map_err(Error::from_commit),
-                Err(error) if error.kind() == ErrorKind::Overloaded => self.node.room(bytes).await?,
+                Err(error) if error.kind() == ErrorKind::Overloaded => self.node.log().room(bytes).await?,
                 Err(error) => return Err(Error::from_engine(error)),
             }
         }

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::future::join_all;
 use tokio::{
     task::JoinHandle,
@@ -18,10 +18,8 @@ use super::{
     message::{Reply, Request},
 };
 use crate::{
-    node::{
-        error::Result,
-        operations::{Kind, Progress},
-    },
+    error::Result,
+    node::operations::{Kind, Progress},
     placement::{FIRST, zone_policy::ZoneState},
     replica_set::timing::undone_pause,
     replication::peer::NoReply,
@@ -150,7 +148,7 @@ impl Cluster {
     }
 
     async fn is_in(&self, spare: &Address, zone: Option<&str>) -> bool {
-        zone.is_none() || self.transport.zone(spare, &self.node.names().http).await.as_deref() == zone
+        zone.is_none() || self.transport.zone(spare, &self.node.log().names().http).await.as_deref() == zone
     }
 
     /// Prefers the set's `own` spares, which have a part of its data.
@@ -174,7 +172,7 @@ impl Cluster {
 
     /// The nodes that have asked this one. Working members are forgotten, or one that dies just after it has joined would count as a spare.
     pub(super) fn callers(&self) -> Vec<Address> {
-        let (set, greeting) = (self.node.replica_set(), self.node.greeting());
+        let (set, greeting) = (self.node.log().replica_set(), self.node.topology().greeting());
         set.members
             .iter()
             .filter(|(id, _)| !set.silent.contains(id))
@@ -185,7 +183,7 @@ impl Cluster {
     /// Nodes that wait to be taken into a replica set.
     pub fn spares(&self) -> Vec<Address> {
         let told = self.hints.list().into_iter().flat_map(|hint| hint.spares);
-        let (set, placement) = (self.node.replica_set(), self.node.placement());
+        let (set, placement) = (self.node.log().replica_set(), self.node.topology().placement());
         let listed =
             placement.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
         let is_working = |id: &u64| !set.silent.contains(id);

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{task::JoinHandle, time::sleep};
 
@@ -39,8 +39,10 @@ pub(super) async fn survey(node: Arc<Node>, transport: Arc<dyn Transport>) {
         let mut sets: Vec<_> = others
             .map(|(number, set)| (Some(*number), set.nodes.iter().map(|node| node.http.clone()).collect()))
             .collect();
-        let asks_upstream = !node.is_member() || node.log().set_view().relies_on_source;
-        sets.extend(node.upstream().filter(|_| asks_upstream).map(|upstream| (None, vec![upstream.primary])));
+        let asks_upstream = !node.log().is_member() || node.log().set_view().relies_on_source;
+        sets.extend(
+            node.log().upstream().filter(|_| asks_upstream).map(|upstream| (None, vec![upstream.primary])),
+        );
         node.topology().survey.retain(|known| sets.iter().any(|(number, _)| *number == known));
         asking.retain(|_, task| !task.is_finished());
         for (number, nodes) in sets {

@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::SLOTS;
-use emberkeep_storage::{Expiry, Write, inner::random::Random};
+use emberkeep_client::internal::SLOTS;
+use emberkeep_storage::{Expiry, Write, internal::random::Random};
 use tokio::time::{sleep, timeout};
 
 use self::{
@@ -106,7 +106,8 @@ async fn until(within: Duration, what: &str, mut holds: impl FnMut() -> bool) ->
 async fn start_in_order(world: &Arc<World>, sets: usize) -> Result<(), Failure> {
     for at in 0..sets {
         world.start(at);
-        let has_joined = || world.running(at).unwrap().0.node.placement().is_none_or(|it| !it.is_awaited());
+        let has_joined =
+            || world.running(at).unwrap().0.node.topology().placement().is_none_or(|it| !it.is_awaited());
         until(SETTLE_MAX, "a join", has_joined).await?;
     }
     settle(world, sets).await
@@ -116,7 +117,7 @@ async fn start_in_order(world: &Arc<World>, sets: usize) -> Result<(), Failure> 
 async fn settle(world: &World, sets: usize) -> Result<(), Failure> {
     let fair = usize::from(SLOTS) / sets;
     let epoch = |at: usize| {
-        let placement = world.running(at)?.0.node.placement()?;
+        let placement = world.running(at)?.0.node.topology().placement()?;
         let counts: Vec<usize> = placement.map.sets.values().map(|set| set.slots.len()).collect();
         let is_spread =
             counts.len() == sets && counts.iter().all(|count| count.abs_diff(fair) <= fair / 20 + 1);
@@ -129,7 +130,7 @@ async fn settle(world: &World, sets: usize) -> Result<(), Failure> {
     };
     let seen = || {
         let seen = |at| {
-            let placement = world.running(at)?.0.node.placement()?;
+            let placement = world.running(at)?.0.node.topology().placement()?;
             let sets: Vec<usize> = placement.map.sets.values().map(|set| set.slots.len()).collect();
             let moves: Vec<_> =
                 placement.map.moves.iter().map(|(id, listed)| (*id, listed.from, listed.to)).collect();

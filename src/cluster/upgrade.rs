@@ -8,9 +8,9 @@ use super::{
     sets::ask,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node, Role,
-        error::{Code, Error, Result},
         operations::{Kind, Progress},
     },
     placement::Placement,
@@ -21,8 +21,8 @@ pub(super) fn report_unfinished(node: &Node, listed: &mut Option<Progress>) {
     let newest =
         node.topology().other_sets().into_iter().filter_map(|(_, state)| Some(state?.format_version)).max();
     let own = node.config().format_version();
-    let newest = newest.filter(|newest| *newest > own && node.role() == Role::Primary);
-    let Some((newest, placement)) = newest.zip(node.placement()) else {
+    let newest = newest.filter(|newest| *newest > own && node.log().role() == Role::Primary);
+    let Some((newest, placement)) = newest.zip(node.topology().placement()) else {
         *listed = None;
         return;
     };

@@ -9,10 +9,12 @@ use super::{
     message::{Reply, Request},
     sets::ask,
 };
-use crate::node::{
-    access::{Caller, ForwardUsers},
+use crate::{
     error::{Code, Error, Result},
-    users::Users,
+    node::{
+        access::{Caller, ForwardUsers},
+        users::Users,
+    },
 };
 
 /// How long a change waits for the other sets. A late set gets the change after its next report.
@@ -48,7 +50,7 @@ impl Cluster {
             Reply::Ask(nodes) => nodes,
             reply => return Ok(reply),
         };
-        let cluster = self.node.placement().map(|placement| placement.map.cluster.clone());
+        let cluster = self.node.topology().placement().map(|placement| placement.map.cluster.clone());
         match ask(&*self.transport, &nodes, cluster.as_deref(), request).await {
             Ok((reply, _)) => Ok(reply),
             Err(error) => {

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
@@ -15,8 +15,8 @@ use super::{
     node_report::NodeReport,
 };
 use crate::{
-    node::error::{Code, Error, Result},
-    replica_set::members::{Answering, Respond, answer_all},
+    error::{Code, Error, Result},
+    replica_set::peer_server::{Answering, Respond, answer_all},
     sync::Mutex,
 };
 
@@ -45,7 +45,7 @@ pub(super) struct Visitor {
 }
 
 impl Visitor {
-    pub fn new(cluster: Arc<Cluster>, host: String) -> Visitor {
+    pub(super) fn new(cluster: Arc<Cluster>, host: String) -> Visitor {
         Visitor { cluster, host, refusal: Mutex::default() }
     }
 

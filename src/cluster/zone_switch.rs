@@ -4,10 +4,8 @@ use futures_util::future::join_all;
 
 use super::{handlers::Cluster, survey::state_of};
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        set_state::SetState,
-    },
+    error::{Code, Error, Result},
+    node::set_state::SetState,
     placement::zone_policy::ZonePolicy,
 };
 
@@ -22,7 +20,7 @@ impl Cluster {
                 "the primary zone must be one of the voting zones, primary={primary}"
             )));
         }
-        match self.node.placement() {
+        match self.node.topology().placement() {
             None => check(&policy, &self.node.monitor().set_state())?,
             Some(placement) => {
                 let checks = placement.map.sets.iter().map(async |(number, set)| {

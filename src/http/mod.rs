@@ -29,14 +29,15 @@ mod ui;
 
 use std::sync::Arc;
 
-use emberkeep_client::PeerKey;
+use emberkeep_client::internal::PeerKey;
 use futures_util::FutureExt;
 use tokio::sync::Semaphore;
 use tower::{ServiceBuilder, service_fn};
 
+pub(crate) use self::api::key;
 #[doc(hidden)]
 pub use self::grpc::read_calls;
-pub use self::{admin::probes::Loading, api::key, server::recovering::serve_recovering};
+pub use self::{admin::probes::Loading, server::recovering::serve_recovering};
 use self::{
     endpoint::{Endpoint, Handler},
     layers::{
@@ -51,15 +52,13 @@ use self::{
 };
 use crate::{
     cluster::Cluster,
-    config::HttpSettings,
+    error::{Code, Error, Result},
     net::{budget::Budget, listeners::Listeners, port::Port, tls::Tls, tunnel::Acceptor},
-    node::{
-        Node,
-        error::{Code, Error, Result},
-    },
-    replica_set::members::Members,
+    node::Node,
+    replica_set::peer_server::Members,
     replication::source::Source,
     service::Service,
+    settings::HttpSettings,
 };
 
 /// The state that all requests share.

@@ -1,4 +1,4 @@
 //! Keeps the resident memory of the server near the size of its data, and below the limit of its container.
 
-pub mod pressure;
-pub mod reclaim;
+pub(crate) mod pressure;
+pub(crate) mod reclaim;

@@ -8,8 +8,9 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    config::units::show_bytes,
-    node::{Node, error::Result},
+    error::Result,
+    node::Node,
+    settings::units::show_bytes,
     system::{self, Limiter},
 };
 
@@ -52,7 +53,7 @@ fn next_limit(facts: Facts) -> Option<u64> {
 
 /// The bytes of the entries in memory, and their limit.
 fn usage(node: &Node) -> (u64, Option<u64>) {
-    let stats = node.stats();
+    let stats = node.storage().stats();
     node.storage()
         .tier_stats()
         .map_or((stats.bytes, stats.max_bytes), |tier| (tier.resident_bytes, Some(tier.resident_target)))
@@ -67,7 +68,7 @@ async fn set_limit(node: &Node, max: u64) -> Result<()> {
 }
 
 /// Checks the memory every second while the server runs. Returns at once if no container limits it.
-pub async fn watch(node: Arc<Node>) {
+pub(crate) async fn watch(node: Arc<Node>) {
     // `configured` is the limit that the operator set last. A limit other than `lowered` was set by the operator.
     let (mut configured, mut lowered) = (usage(&node).1, None);
     while let Some(allowed) = system::allowed_memory().filter(|allowed| allowed.by == Limiter::Cgroup) {

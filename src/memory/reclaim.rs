@@ -28,7 +28,7 @@ const TRIM_AGAIN: u32 = 10;
 const TRIM_PAUSE: u32 = 20;
 
 /// Starts the thread, which ends with the node. Only glibc has a heap that can be trimmed.
-pub fn start(node: &Arc<Node>) -> io::Result<()> {
+pub(crate) fn start(node: &Arc<Node>) -> io::Result<()> {
     let node = Arc::downgrade(node);
     if cfg!(all(target_os = "linux", target_env = "gnu")) {
         thread::Builder::new().name("reclaimer".to_owned()).spawn(move || run(&node))?;
@@ -38,7 +38,7 @@ pub fn start(node: &Arc<Node>) -> io::Result<()> {
 
 /// The overhead, and the most that is usual.
 fn overhead(node: &Node) -> Option<(u64, u64)> {
-    let (resident, stats) = (system::resident()?.anonymous, node.stats());
+    let (resident, stats) = (system::resident()?.anonymous, node.storage().stats());
     let data = node.storage().resident_bytes(&stats) + stats.tombstone_bytes;
     let buffers = stats.log_buffer_bytes + node.traffic().unread.bytes() as u64 + recycled_bytes();
     Some((

@@ -14,7 +14,7 @@ use crate::{
 macro_rules! metrics {
     ($($kind:ident $name:literal [$($label:literal)*] $help:literal, |$from:ident, $out:ident| $read:expr;)*) => {
         /// All metrics.
-        pub static METRICS: &[Metric] = &[$(Metric {
+        pub(crate) static METRICS: &[Metric] = &[$(Metric {
             name: $name,
             kind: Kind::$kind,
             labels: &[$($label),*],
@@ -27,7 +27,7 @@ macro_rules! metrics {
 // kind name [labels] help, how it is read
 metrics! {
     Gauge "build_info" ["version"] "Always 1; the label says which version runs.", |_from, out| out.with([name::VERSION], true);
-    Gauge "role" ["role"] "Always 1; the label says whether this node is a primary or a replica.", |from, out| out.with([role_name(from.node.role())], true);
+    Gauge "role" ["role"] "Always 1; the label says whether this node is a primary or a replica.", |from, out| out.with([role_name(from.node.log().role())], true);
 
     Gauge "wal_halted" [] "1 if a write or sync of the log has failed: no more writes are taken until a restart.", |from, out| out.put(from.stats.halted.is_some());
     Gauge "disk_full" [] "1 if writes are refused because the disk has no room for the log and the next snapshot.", |from, out| out.put(from.stats.disk_full);
@@ -75,7 +75,7 @@ metrics! {
         for (policy, limit) in policies.flat_map(|policy| Limit::ALL.map(|limit| (policy, limit))) {
             let count = from.node.evictions(policy, limit);
             // The current policy is reported from the start, so that its first eviction is visible as a change.
-            if count > 0 || policy == from.node.eviction() {
+            if count > 0 || policy == from.node.storage().eviction() {
                 out.with([policy_name(policy), limit_name(limit)], count);
             }
         }
@@ -91,13 +91,13 @@ metrics! {
     };
 
     Gauge "replication_lag_records" ["peer"] "Frames of the log that a connected replica does not have yet, by its address.", |from, out| {
-        from.node.replicas().iter().for_each(|replica| out.with([&replica.at.http.to_string()], replica.behind_frames));
+        from.node.log().replicas().iter().for_each(|replica| out.with([&replica.at.http.to_string()], replica.behind_frames));
     };
     Gauge "replication_lag_bytes" ["peer"] "Approximate size of these frames.", |from, out| {
-        from.node.replicas().iter().for_each(|replica| out.with([&replica.at.http.to_string()], replica.behind_bytes));
+        from.node.log().replicas().iter().for_each(|replica| out.with([&replica.at.http.to_string()], replica.behind_bytes));
     };
     Gauge "replication_lag_seconds" ["peer"] "Time since a connected replica last had all frames. If it has not caught up since it connected, the uptime of this node.", |from, out| {
-        for replica in from.node.replicas() {
+        for replica in from.node.log().replicas() {
             let behind = replica.behind.unwrap_or_else(|| from.node.uptime());
             out.with([&replica.at.http.to_string()], behind.as_secs_f64());
         }
@@ -114,8 +114,8 @@ metrics! {
     Gauge "operation_idle_seconds" ["kind" "description"] "The time since the last progress of the operation.", |from, out| out.of_operations(from, |running| Some(running.idle_ms as f64 / 1e3));
     Gauge "operation_stalled" ["kind" "description"] "1 if the operation has made no progress, or has had an obstacle, for ten seconds.", |from, out| out.of_operations(from, |running| Some(running.stalled));
     Gauge "replica_set_nodes" ["state"] "In a replica set: the nodes that answer its primary, those that do not, and those that answer but cannot do their part.", |from, out| {
-        let set = from.node.replica_set();
-        if from.node.is_member() {
+        let set = from.node.log().replica_set();
+        if from.node.log().is_member() {
             let broken = from.node.log().set_view().broken.len();
             out.with(["answering"], set.members.len().saturating_sub(set.silent.len() + broken) as u64);
             out.with(["broken"], broken as u64);
@@ -132,15 +132,15 @@ metrics! {
         from.node.log().set_view().state.zones.lags().for_each(|(zone, (_, bytes))| out.with([zone], bytes));
     };
     Gauge "replica_set_has_primary" [] "In a replica set: 1 if this node knows or is the primary. At 0 this node takes no writes.", |from, out| {
-        if from.node.is_member() { out.put(u64::from(from.node.replica_set().primary.is_some())) }
+        if from.node.log().is_member() { out.put(u64::from(from.node.log().replica_set().primary.is_some())) }
     };
     Gauge "replica_set_writable" [] "In a replica set: 1 if writes can commit. At 0 `/health` says why they cannot.", |from, out| {
-        if from.node.is_member() { out.put(u64::from(from.node.log().set_view().trouble.is_none())) }
+        if from.node.log().is_member() { out.put(u64::from(from.node.log().set_view().trouble.is_none())) }
     };
     Gauge "replica_set_disk_delay_seconds" [] "In a replica set: how long the disk of this node takes for a write that a commit needs, or has taken so far.", |from, out| {
-        if from.node.is_member() { out.put(from.node.log().set_view().disk_delay.as_secs_f64()) }
+        if from.node.log().is_member() { out.put(from.node.log().set_view().disk_delay.as_secs_f64()) }
     };
-    Gauge "replica_staleness_seconds" [] "On a replica: how old its data can be.", |from, out| if let Some(staleness) = from.node.staleness() { out.put(staleness.as_secs_f64()) };
+    Gauge "replica_staleness_seconds" [] "On a replica: how old its data can be.", |from, out| if let Some(staleness) = from.node.log().staleness() { out.put(staleness.as_secs_f64()) };
 
     Gauge "connections" ["proto"] "Open connections of clients.", |from, out| {
         let traffic = from.node.traffic();
@@ -191,7 +191,7 @@ fn load(counter: &AtomicU64) -> u64 {
 
 impl Metric {
     /// The name that users see. `process_` metrics have the names that Prometheus clients share, without our prefix.
-    pub fn full_name(&self) -> String {
+    pub(crate) fn full_name(&self) -> String {
         let prefix = if self.name.starts_with("process_") { "" } else { name::METRICS };
         format!("{prefix}{}", self.name)
     }

@@ -11,8 +11,4 @@ mod render;
 mod sample;
 
 pub(crate) use self::render::Histogram;
-pub use self::{
-    list::METRICS,
-    render::{TEXT_TYPE, info, json, text},
-    sample::{Kind, Metric},
-};
+pub(crate) use self::render::{TEXT_TYPE, info, json, text};

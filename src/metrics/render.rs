@@ -13,7 +13,7 @@ use super::{
 use crate::node::{Node, traffic::Distribution};
 
 /// The content type of [`text`]: version 0.0.4 of the format, which every Prometheus reads.
-pub const TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const NANOS: f64 = 1e9;
 
 /// The metrics that currently have values.
@@ -29,7 +29,7 @@ fn samples(node: &Node) -> impl Iterator<Item = (&'static Metric, Samples)> {
 }
 
 /// All metrics in the text format of Prometheus.
-pub fn text(node: &Node) -> String {
+pub(crate) fn text(node: &Node) -> String {
     let mut out = String::new();
     for (metric, samples) in samples(node) {
         let name = metric.full_name();
@@ -76,7 +76,7 @@ fn braced(labels: &str) -> String {
 }
 
 /// All metrics as JSON, by name: the value, or a list of objects if the metric has labels.
-pub fn json(node: &Node) -> serde_json::Value {
+pub(crate) fn json(node: &Node) -> serde_json::Value {
     let metrics = samples(node).map(|(metric, samples)| {
         let mut values = samples.0.into_iter().map(|(labels, value)| {
             let mut fields: Map<_, _> = metric
@@ -138,7 +138,7 @@ fn summary(values: &Distribution, unit: f64) -> serde_json::Value {
 }
 
 /// All metrics as lines of `INFO`: `name:value`, or `name:count=…,sum=…,p50=…` for a histogram.
-pub fn info(node: &Node) -> String {
+pub(crate) fn info(node: &Node) -> String {
     let mut out = String::new();
     for (metric, samples) in samples(node) {
         for (labels, value) in samples.0 {

@@ -8,7 +8,7 @@ use crate::node::{
 
 /// A number about the server, or several numbers with different labels.
 #[derive(Debug)]
-pub struct Metric {
+pub(crate) struct Metric {
     /// Without the prefix of the product: see [`full_name`](Metric::full_name).
     pub name: &'static str,
     /// How its values change.
@@ -22,7 +22,7 @@ pub struct Metric {
 
 /// How the values of a metric change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Only grows. A restart resets it.
     Counter,
     /// Goes up and down.
@@ -33,7 +33,7 @@ pub enum Kind {
 
 impl Kind {
     /// The name in the text format of Prometheus.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",

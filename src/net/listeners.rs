@@ -117,7 +117,7 @@ impl Registered {
 pub(super) struct Accepting(Vec<Registered>);
 
 impl Accepting {
-    pub async fn accept(&mut self) -> io::Result<Accepted> {
+    pub(super) async fn accept(&mut self) -> io::Result<Accepted> {
         // A busy socket must not starve the others.
         self.0.rotate_left(1);
         poll_fn(|cx| {

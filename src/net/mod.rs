@@ -10,11 +10,11 @@
 //! | `tls` | encryption |
 //! | `tunnel` | connections between nodes that carry a Redis client |
 
-pub mod budget;
+pub(crate) mod budget;
 pub(crate) mod discard;
 pub(crate) mod listeners;
-pub mod peers;
-pub mod port;
-pub mod stream;
-pub mod tls;
+pub(crate) mod peers;
+pub(crate) mod port;
+pub(crate) mod stream;
+pub(crate) mod tls;
 pub(crate) mod tunnel;

@@ -1,6 +1,6 @@
 //! Which requests come from another node of the same data set.
 //!
-//! With a peer key: those that prove it (`emberkeep_client::peer`). Without one: those from this machine, unless a proxy
+//! With a peer key: those that prove it (`emberkeep_client::internal::peer`). Without one: those from this machine, unless a proxy
 //! forwards them. All other requests are refused, because the replies to peers contain the whole data.
 //!
 //! Not here: requests of web pages on this machine (`http::layers::origin`).
@@ -8,7 +8,7 @@
 use std::{collections::HashMap, net::IpAddr, time::Duration};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
-use emberkeep_client::{
+use emberkeep_client::internal::{
     PeerKey,
     peer::{self, Claim, PROOF_HEADER, SCHEME, Side},
 };
@@ -37,7 +37,7 @@ pub(crate) fn is_public(key: &PeerKey) -> bool {
 
 /// Decides who is a peer.
 #[derive(Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     key: Option<PeerKey>,
     /// Signs nonces, so that the server stores none before a peer answers it.
     own_key: PeerKey,
@@ -48,7 +48,7 @@ pub struct Peers {
 
 /// Whether a request is from a peer.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// It has the key. The reply carries this proof that we have it too.
     Proven(HeaderValue),
     /// No key is set, and it is from this machine.
@@ -61,7 +61,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// The header of the reply with the proof or the challenge.
-    pub fn into_header(self) -> Option<(HeaderName, HeaderValue)> {
+    pub(crate) fn into_header(self) -> Option<(HeaderName, HeaderValue)> {
         match self {
             Verdict::Proven(proof) => Some((HeaderName::from_static(PROOF_HEADER), proof)),
             Verdict::Challenged(challenge) => Some((header::WWW_AUTHENTICATE, challenge)),
@@ -72,13 +72,13 @@ impl Verdict {
 
 impl Peers {
     /// `key` is the one that all peers have.
-    pub fn new(key: Option<PeerKey>) -> Peers {
+    pub(crate) fn new(key: Option<PeerKey>) -> Peers {
         let own_key = PeerKey::new(peer::nonce().as_bytes()).expect("a nonce is long enough for a key");
         Peers { key, own_key, started: Instant::now(), used: Mutex::default() }
     }
 
     /// Judges a request by its `Authorization` and its source address.
-    pub fn judge_request<B>(&self, request: &Request<B>, remote: IpAddr) -> Verdict {
+    pub(crate) fn judge_request<B>(&self, request: &Request<B>, remote: IpAddr) -> Verdict {
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         self.judge(request.method().as_str(), target, request.headers(), remote)
     }

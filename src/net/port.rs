@@ -136,7 +136,7 @@ pub(crate) struct Spawner<P: Protocol> {
 
 impl<P: Protocol> Spawner<P> {
     /// Serves a connection that another port has accepted. A stop waits for it too. The protocol must limit the number of these.
-    pub fn spawn<F: Future<Output = ()> + 'static>(
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
         &self,
         serve: impl FnOnce(Rc<P::Thread>, Stop) -> F + Send + 'static,
     ) {
@@ -145,7 +145,7 @@ impl<P: Protocol> Spawner<P> {
 
     /// Calls `wake` in each thread when the port begins to stop. [`Stop::begun`] takes a lock at each poll, which is too slow for
     /// each request.
-    pub fn on_stop(&self, wake: fn(&P::Thread)) {
+    pub(crate) fn on_stop(&self, wake: fn(&P::Thread)) {
         for sender in &self.threads {
             drop(sender.send(Dealt::Spawned(Box::new(move |thread: Rc<P::Thread>, mut stop: Stop| {
                 Box::pin(async move {

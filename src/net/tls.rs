@@ -11,7 +11,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use emberkeep_client::transport::pem::{self, certificates};
+use emberkeep_client::internal::pem::{self, certificates};
 use tokio::{
     io::AsyncWriteExt,
     net::TcpStream,

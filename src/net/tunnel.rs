@@ -7,7 +7,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use emberkeep_client::{Address, Client, PeerKey, close_when_unacknowledged};
+use emberkeep_client::internal::{Address, Client, PeerKey, close_when_unacknowledged};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
@@ -39,7 +39,7 @@ pub struct Origin {
 }
 
 /// Hands a tunnel that the HTTP port has accepted to the Redis port.
-pub type Acceptor = Box<dyn Fn(Stream, Origin) + Send + Sync>;
+pub(crate) type Acceptor = Box<dyn Fn(Stream, Origin) + Send + Sync>;
 
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
@@ -64,7 +64,7 @@ pub(crate) enum NotOpened {
 
 impl Tunnel {
     /// Opens a tunnel to the primary of this data set. The caller sets the deadline.
-    pub async fn open(
+    pub(crate) async fn open(
         primary: &Address,
         key: Option<PeerKey>,
         data_set: &str,

@@ -1,6 +1,6 @@
 //! Runs blocking jobs off the threads that serve clients.
 
-use super::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 /// Longer values are processed on a separate thread, so that they do not delay other connections.
 pub(super) const INLINE_MAX: usize = 64 << 10;

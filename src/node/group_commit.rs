@@ -21,7 +21,10 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::node::{AckBarrier, Lsn, MaySync, Node, error::Result};
+use crate::{
+    error::Result,
+    node::{AckBarrier, Lsn, MaySync, Node},
+};
 
 /// A thread whose connections have read nothing for this long serves writers only.
 const NO_READS_FOR: Duration = Duration::from_secs(1);
@@ -49,7 +52,7 @@ fn until_woken(register: impl FnOnce(&Waker)) -> impl Future<Output = ()> {
 
 /// The connections of one thread that wait.
 #[derive(Debug, Default)]
-pub struct GroupCommit {
+pub(crate) struct GroupCommit {
     /// The thread never waits for the disk itself.
     leaves_all: bool,
     /// Connections of the thread, waiting or not.
@@ -64,7 +67,7 @@ pub struct GroupCommit {
 
 /// A connection of the thread, counted until this is dropped.
 #[derive(Debug)]
-pub struct Connected(Rc<GroupCommit>);
+pub(crate) struct Connected(Rc<GroupCommit>);
 
 impl Drop for Connected {
     fn drop(&mut self) {
@@ -102,12 +105,12 @@ impl Waiting {
 
 impl GroupCommit {
     /// Leaves all commits to the committer, for a thread that must answer while the disk hangs.
-    pub fn never_inline() -> GroupCommit {
+    pub(crate) fn never_inline() -> GroupCommit {
         GroupCommit { leaves_all: true, ..GroupCommit::default() }
     }
 
     /// Counts one more connection of the thread.
-    pub fn connect(self: &Rc<Self>) -> Connected {
+    pub(crate) fn connect(self: &Rc<Self>) -> Connected {
         self.connections.update(|connections| connections + 1);
         Connected(self.clone())
     }
@@ -116,21 +119,21 @@ impl GroupCommit {
     ///
     /// # Errors
     /// `OutcomeUnknown`: the log has stopped.
-    pub async fn wait_for(&self, node: &Node, barrier: AckBarrier) -> Result<()> {
+    pub(crate) async fn wait_for(&self, node: &Node, barrier: AckBarrier) -> Result<()> {
         if barrier.has_read() {
             self.has_read.set(true);
         }
-        while !node.is_reached(barrier) {
+        while !node.log().is_reached(barrier) {
             self.join(node, barrier).await;
         }
-        node.wait_for(barrier).await
+        node.log().wait_for(barrier).await
     }
 
     /// Holds `len` bytes of replies until the other ready connections have run, unless they wait for a commit anyway. Replies that
     /// leave together wake a client less often, and a wakeup takes much of the time of a small read.
     pub(crate) async fn gather_replies(&self, node: &Node, barrier: AckBarrier, len: usize) {
         let has_room = self.held.get() < HELD_MAX && (1..=HELD_LEN_MAX).contains(&len);
-        if self.connections.get() > 1 && has_room && node.is_reached(barrier) {
+        if self.connections.get() > 1 && has_room && node.log().is_reached(barrier) {
             // An inline sync must not delay a held read.
             self.has_read.update(|has_read| has_read || barrier.has_read());
             self.held.update(|held| held + 1);
@@ -160,10 +163,10 @@ impl GroupCommit {
 
     /// As [`wait_for`](Self::wait_for), for a future that must be `Send`. Its thread must run [`Self::run_on_this_thread`].
     pub(crate) async fn wait_on_this_thread(node: &Node, barrier: AckBarrier) -> Result<()> {
-        while !node.is_reached(barrier) {
+        while !node.log().is_reached(barrier) {
             until_woken(|waker| OF_THREAD.with(|own| own.add(node, barrier, waker))).await;
         }
-        node.wait_for(barrier).await
+        node.log().wait_for(barrier).await
     }
 
     /// The commit loop for `wait_on_this_thread`. Never syncs inline, because a disk that hangs must not delay `/health`.
@@ -172,12 +175,12 @@ impl GroupCommit {
     }
 
     /// The commit loop of the thread. It ends with the thread.
-    pub async fn run(&self, node: &Node) {
+    pub(crate) async fn run(&self, node: &Node) {
         loop {
             let oldest = self.next().await;
             self.commit(node);
             // Each connection gets an error when it checks its own barrier.
-            node.wait_for(oldest).await.ok();
+            node.log().wait_for(oldest).await.ok();
             self.release(node);
         }
     }
@@ -190,7 +193,7 @@ impl GroupCommit {
         if is_busy || waiting.requested == 0 {
             let barrier = waiting.take_unrequested();
             if !is_busy && !self.leaves_all {
-                node.wait_inline(barrier, self.may_sync()).ok();
+                node.log().wait_inline(barrier, self.may_sync()).ok();
             }
             node.log.begin_commit(barrier);
         }
@@ -199,7 +202,8 @@ impl GroupCommit {
     /// Wakes the oldest connections whose replies may leave.
     fn release(&self, node: &Node) {
         let (mut waiting, mut released, mut since) = (self.waiting.borrow_mut(), 0, None);
-        while let Some(waiter) = waiting.waiters.pop_front_if(|waiter| node.is_reached(waiter.barrier)) {
+        while let Some(waiter) = waiting.waiters.pop_front_if(|waiter| node.log().is_reached(waiter.barrier))
+        {
             since.get_or_insert(waiter.since);
             released += 1;
             waiter.waker.wake();
@@ -207,7 +211,9 @@ impl GroupCommit {
         waiting.requested = waiting.requested.saturating_sub(released as usize);
         if let Some(since) = since {
             // Reads the clock once for all of them.
-            node.traffic().acknowledgements.add_many(node.uptime_since(since).as_nanos() as u64, released);
+            node.traffic()
+                .acknowledgements
+                .add_many(node.storage().uptime_since(since).as_nanos() as u64, released);
         }
     }
 
@@ -263,7 +269,7 @@ impl GroupCommit {
 mod tests {
     use std::{rc::Rc, sync::Arc};
 
-    use emberkeep_storage::sim::{clock::SimClock, disk::SimDisk};
+    use emberkeep_storage::internal::sim::{clock::SimClock, disk::SimDisk};
     use futures_util::FutureExt as _;
     use tokio::task::{LocalSet, spawn_local, yield_now};
 
@@ -326,10 +332,10 @@ mod tests {
     #[test]
     fn one_inline_sync_answers_all_connections_if_all_write() {
         let thread = Thread::new(3);
-        let syncs = thread.node.stats().syncs;
+        let syncs = thread.node.storage().stats().syncs;
         let waiting = ["a", "b", "c"].map(|key| thread.write(key));
         assert_eq!(thread.answered(waiting.into()), 3);
-        assert_eq!(thread.node.stats().syncs, syncs + 1);
+        assert_eq!(thread.node.storage().stats().syncs, syncs + 1);
     }
 
     #[tokio::test]
@@ -370,7 +376,7 @@ mod tests {
         let thread =
             Thread { node: Rc::new(Node::simulated_with(&SimDisk::new(), clock.clone())), ..Thread::new(3) };
         let (group_commit, node) = (&thread.group_commit, &thread.node);
-        let syncs = node.stats().syncs;
+        let syncs = node.storage().stats().syncs;
         let requested_after = |key| {
             group_commit.add(node, thread.write(key), Waker::noop());
             group_commit.waiting.borrow().requested
@@ -379,7 +385,7 @@ mod tests {
         clock.advance(Duration::from_millis(1));
         assert_eq!(["b", "c"].map(requested_after), [2, 2]);
         group_commit.commit(node);
-        assert_eq!((group_commit.waiting.borrow().requested, node.stats().syncs), (3, syncs));
+        assert_eq!((group_commit.waiting.borrow().requested, node.storage().stats().syncs), (3, syncs));
     }
 
     #[test]

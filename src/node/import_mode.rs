@@ -7,19 +7,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use emberkeep_client::{peer::nonce, slot_of};
-use emberkeep_storage::{Aborted, AckBarrier, DataType, Element, Key, Role, Transaction};
+use emberkeep_client::internal::{peer::nonce, slot_of};
+use emberkeep_storage::{Aborted, AckBarrier, DataType, Element, Key, Transaction, internal::Role};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use crate::node::configuration::document::{Import, ImportState};
 use crate::{
+    databases::DATABASES,
+    error::{Code, Error, Result},
     node::{
-        DATABASES,
         configuration::{
             ConfigStore,
             document::{Document, refuse_if_fenced},
         },
-        error::{Code, Error, Result},
         replication::ReplicatedLog,
         report::{Check, Status},
         storage::Storage,
@@ -89,21 +89,21 @@ impl ImportMode {
     }
 
     /// The last import.
-    pub fn import(&self) -> Option<Import> {
+    pub(crate) fn import(&self) -> Option<Import> {
         self.config.cached_document().import.clone()
     }
 
-    pub fn is_importing(&self) -> bool {
+    pub(crate) fn is_importing(&self) -> bool {
         self.config.cached_document().is_importing()
     }
 
     /// Whether writes are stopped for the way back.
-    pub fn has_stopped_writes(&self) -> bool {
+    pub(crate) fn has_stopped_writes(&self) -> bool {
         self.config.cached_document().import.as_ref().is_some_and(Import::is_stop)
     }
 
     /// Whether no database has a key.
-    pub fn has_no_keys(&self) -> bool {
+    pub(crate) fn has_no_keys(&self) -> bool {
         (0..DATABASES).all(|database| self.storage.engine.count(database).is_ok_and(|count| count == 0))
     }
 
@@ -127,7 +127,7 @@ impl ImportMode {
     }
 
     /// Begins import mode, unless it has begun.
-    pub async fn begin_import(&self) -> Result<()> {
+    pub(crate) async fn begin_import(&self) -> Result<()> {
         if self.storage.settings().default_ttl.or(self.storage.settings().max_age).is_some() {
             return Err(Error::invalid(
                 "an import keeps the TTLs of its source: start the server without --default-ttl and --max-age",
@@ -164,13 +164,18 @@ impl ImportMode {
     }
 
     /// Ends the import. May be repeated with the same `end`.
-    pub async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
+    pub(crate) async fn end_import(&self, id: &str, end: ImportState) -> Result<()> {
         self.end_import_by(id, end, None).await
     }
 
     /// Ends the import. With an `attempt`, it does so only while the note [`ATTEMPT`] names it. So a tool that has removed the note
     /// knows that the source may take writes again, even if a request of that attempt is still under way.
-    pub async fn end_import_by(&self, id: &str, end: ImportState, attempt: Option<&str>) -> Result<()> {
+    pub(crate) async fn end_import_by(
+        &self,
+        id: &str,
+        end: ImportState,
+        attempt: Option<&str>,
+    ) -> Result<()> {
         let barrier = self.change_import(|document| {
             let import = document
                 .import
@@ -192,7 +197,7 @@ impl ImportMode {
     }
 
     /// Refuses all writes until [`resume_writes`](Self::resume_writes). May be repeated.
-    pub async fn stop_writes(&self) -> Result<()> {
+    pub(crate) async fn stop_writes(&self) -> Result<()> {
         let barrier = self.change_import(|document| {
             let (ended, mut notes) = match document.import.clone() {
                 Some(last) if last.is_stop() => return Ok(()),
@@ -214,7 +219,7 @@ impl ImportMode {
     }
 
     /// Ends a stop, if there is one.
-    pub async fn resume_writes(&self) -> Result<()> {
+    pub(crate) async fn resume_writes(&self) -> Result<()> {
         let barrier = self.change_import(|document| {
             if let Some(import) = &mut document.import
                 && let Some(ended) = import.notes.remove(STOPPED)
@@ -227,7 +232,13 @@ impl ImportMode {
     }
 
     /// Stores a note, or removes it if `text` is empty. With `expected`, the note must have that text, or the new one already.
-    pub async fn note_import(&self, id: &str, name: &str, text: &str, expected: Option<&str>) -> Result<()> {
+    pub(crate) async fn note_import(
+        &self,
+        id: &str,
+        name: &str,
+        text: &str,
+        expected: Option<&str>,
+    ) -> Result<()> {
         let barrier = self.change_import(|document| {
             let notes = &mut document
                 .import
@@ -289,7 +300,7 @@ impl ImportMode {
         })
     }
 
-    pub async fn import_status(&self) -> Result<ImportStatus> {
+    pub(crate) async fn import_status(&self) -> Result<ImportStatus> {
         let (document, placement, set) =
             (self.config.cached_document(), self.topology.placement(), self.log.replica_set());
         let in_cluster =
@@ -320,7 +331,7 @@ impl ImportMode {
 
     /// Makes a new transaction a batch of the import `id`, which takes a shard of the source from one position to another. An
     /// empty position is none.
-    pub fn advance_import(
+    pub(crate) fn advance_import(
         &self,
         tx: &mut Transaction<'_>,
         id: &str,

@@ -1,14 +1,14 @@
 //! The use cases of the server, shared by all protocols.
 //!
-//! A [`Node`] owns the engine. It adds what the engine leaves to its caller: errors with stable codes, a bounded wait when the
-//! log has no room, instants of the system clock, replication and exports. Protocols use nothing below it: the engine's types
+//! A [`Node`] owns the engine. It adds what the engine leaves to its caller: a bounded wait when the log has no room, instants of the
+//! system clock, and replication. Protocols use nothing below it: the engine's types
 //! that they need are re-exported here.
 //!
 //! A reply that confirms a write means that the write has reached the level in [`Written`]. If an error occurs after a write was
 //! appended, the reply is `outcome-unknown`, never a plain failure.
 //!
 //! The node builds these parts, and serves entries. Each part owns its state, uses only the parts above it in the table, and does not
-//! know the node. A caller takes the part that it needs, as in `node.access()`. The public methods of the node delegate to them.
+//! know the node. A caller takes the part that it needs, as in `node.access()`.
 //!
 //! | module | part | its job |
 //! |---|---|---|
@@ -26,37 +26,30 @@
 //! | `entries`, `group_commit` | reads, writes and transactions, and the sync that their replies share |
 //! | `events` | the change stream, and published messages |
 //! | `traffic` | counters of requests |
-//! | `time` | lifetimes, dates, and the differences between clocks |
-//! | `export` | export files |
+//! | `time` | lifetimes, and the differences between clocks |
 //!
 //! Other layers use the modules that are re-exported here, such as `node::role`.
 //!
 //! Not here: statuses, headers, exit codes (`http`, `cli`); disks and locks (the engine).
 
-pub mod access;
+pub(crate) mod access;
 mod blocking;
 mod configuration;
-mod delegates;
-pub(crate) mod directory;
 mod entries;
-pub mod error;
 mod events;
-pub mod export;
-pub(crate) mod glob;
-pub mod group_commit;
+pub(crate) mod group_commit;
 pub(crate) mod import_mode;
 mod open;
-pub mod replication;
+pub(crate) mod replication;
 mod report;
 mod settings;
 #[cfg(test)]
 mod simulated;
 mod status;
 mod storage;
-pub mod text;
 mod time;
 mod topology;
-pub mod traffic;
+pub(crate) mod traffic;
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -66,28 +59,27 @@ use std::{
 
 /// The engine's types that protocols use.
 pub use emberkeep_storage::{
-    AckBarrier, Codec, CodecStats, Collection, CompressionStats, Condition, Cursor, DataType, Editor,
-    Element, Entry, Eviction, Expiry, Fsync, IncrOutcome, Key, Level, Limit, Lsn, MaySync, Moment, OnRemoval,
-    Position, Reason, Role, Scope, Settings, SnapshotSource, Stats, UnixMillis, Value, limits::DEADLINE_MAX,
-    stream,
+    AckBarrier, Codec, Collection, Condition, Cursor, DataType, Editor, Element, Entry, Eviction, Expiry,
+    Fsync, IncrOutcome, Key, Level, Lsn, Settings, Stats, UnixMillis, Value,
+    internal::{
+        CodecStats, CompressionStats, Limit, MaySync, Moment, OnRemoval, Reason, Role, Scope,
+        limits::DEADLINE_MAX, stream,
+    },
 };
-use emberkeep_storage::{CheckpointReport, Engine, ErrorKind, RecoveryReport, Restart};
+use emberkeep_storage::{
+    Engine, ErrorKind,
+    internal::{CheckpointReport, RecoveryReport, Restart},
+};
 use futures_util::FutureExt;
 
-pub(crate) use emberkeep_storage::{
+pub(crate) use emberkeep_storage::internal::{
     Effect, FrozenView, Observed, Observer, Pins, TierSettings, TierStats,
     allocator::{recycled_bytes, release_unused, reserve_resident, trim as trim_allocator},
 };
 
 use self::{
-    access::Access,
-    error::{Code, Error, Result},
-    export::{ExportName, Loaded, Saved},
-    import_mode::ImportMode,
-    replication::ReplicatedLog,
-    status::HealthMonitor,
-    topology::role::Promotion,
-    traffic::Traffic,
+    access::Access, import_mode::ImportMode, replication::ReplicatedLog, status::HealthMonitor,
+    topology::role::Promotion, traffic::Traffic,
 };
 pub(crate) use self::{
     blocking::{run_blocking, run_for},
@@ -115,20 +107,23 @@ pub use self::{
         explain::{Explained, State},
         store::{Put, Written},
     },
-    events::changes,
     open::{NodeOptions, Opening},
-    report::Status,
-    settings::live,
-    status::health::Health,
     storage::policy::{parse_policy, policy_name},
-    time::{date, expiry},
-    topology::{cluster, greeting::Greeting, role},
+    topology::greeting::Greeting,
+};
+pub(crate) use self::{
+    events::changes,
+    report::Status,
+    time::expiry,
+    topology::{cluster, role},
+};
+use crate::{
+    error::{Code, Error, Result},
+    export::{ExportName, Loaded, Saved},
 };
 
-/// Databases that clients of Redis can select: the engine's namespaces from 0 on. HTTP uses the first.
-pub const DATABASES: u16 = 16;
 /// How long a write waits for room in the log before it is refused as overloaded.
-pub const READY_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const READY_WAIT: Duration = Duration::from_secs(5);
 /// The state of a disk while writes wait for space on it.
 const NEARLY_FULL: &str = "nearly full, and a snapshot is freeing space";
 
@@ -198,7 +193,8 @@ impl Node {
         &self.import_mode
     }
 
-    pub(crate) fn monitor(&self) -> &Arc<HealthMonitor> {
+    /// The health of this node.
+    pub fn monitor(&self) -> &Arc<HealthMonitor> {
         &self.monitor
     }
 
@@ -214,7 +210,7 @@ impl Node {
 
     /// The time between syncs in force; `None` if writes are synced before they are acknowledged, or never.
     pub fn fsync_interval(&self) -> Option<Duration> {
-        (self.settings().fsync == Fsync::Interval).then(|| self.engine.fsync_interval())
+        (self.storage().settings().fsync == Fsync::Interval).then(|| self.engine.fsync_interval())
     }
 
     /// Switches to another eviction policy, with the standard scope, until the next start. Nothing is lost.
@@ -234,7 +230,12 @@ impl Node {
     pub(crate) fn run_id(&self) -> &str {
         self.run_id.get_or_init(|| {
             // Containers share their process id, so the end is random.
-            format!("{:016x}{:08x}{:016x}", self.now().0, std::process::id(), RandomState::new().hash_one(0))
+            format!(
+                "{:016x}{:08x}{:016x}",
+                self.storage().now().0,
+                std::process::id(),
+                RandomState::new().hash_one(0)
+            )
         })
     }
 
@@ -334,7 +335,7 @@ impl Node {
 
     /// Whether damage has halted this member, so that only its peers have its data.
     pub(crate) fn must_heal(&self) -> bool {
-        self.is_member()
+        self.log().is_member()
             && self.engine.halted().now_or_never().is_some_and(|cause| cause.kind() == ErrorKind::Corrupt)
     }
 
@@ -343,7 +344,7 @@ impl Node {
     /// # Errors
     /// The errors of the last sync; the next start then recovers as after a crash.
     pub async fn close(&self) -> Result<()> {
-        self.announce_shutdown();
+        self.monitor().announce_shutdown();
         let engine = self.engine.clone();
         run_blocking(move || engine.close().map_err(Error::from_engine)).await
     }
@@ -385,7 +386,7 @@ impl Node {
 }
 
 /// The name of a role over HTTP and between nodes. Redis has names of its own.
-pub fn role_name(role: Role) -> &'static str {
+pub(crate) fn role_name(role: Role) -> &'static str {
     match role {
         Role::Primary => "primary",
         Role::Replica => "replica",
@@ -393,7 +394,7 @@ pub fn role_name(role: Role) -> &'static str {
 }
 
 /// The name of a limit in metrics and replies.
-pub fn limit_name(limit: Limit) -> &'static str {
+pub(crate) fn limit_name(limit: Limit) -> &'static str {
     match limit {
         Limit::Bytes => "bytes",
         Limit::Items => "items",
@@ -402,7 +403,7 @@ pub fn limit_name(limit: Limit) -> &'static str {
 }
 
 /// The name of a level in every protocol.
-pub fn level_name(level: Level) -> &'static str {
+pub(crate) fn level_name(level: Level) -> &'static str {
     match level {
         Level::Memory => "memory",
         Level::Os => "os",

@@ -5,16 +5,17 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Components, DataSet, Eviction, Fsync, OpenOptions, Progress, Role, Scope, Settings};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{
+    Components, Eviction, Fsync, Settings,
+    internal::{DataSet, OpenOptions, Progress, Role, Scope},
+};
 
 use super::{
     Node,
     access::Access,
     configuration::{ConfigStore, document, set_settings::Values},
-    error::{Error, Result},
     events::changes,
-    export::Exports,
     import_mode::ImportMode,
     replication::ReplicatedLog,
     settings::{
@@ -25,6 +26,10 @@ use super::{
     storage::{Storage, memory_only, notes::read_note},
     topology::Topology,
     traffic::Traffic,
+};
+use crate::{
+    error::{Error, Result},
+    export::Exports,
 };
 
 /// How a data directory is opened.

@@ -18,26 +18,26 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Lsn, Role, UnixMillis};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{Lsn, internal::Role};
 use tokio::sync::watch;
 
 pub(crate) use self::upstream::{NOT_TRIED, TakeOverAnswer};
 use self::{leader_lease::LeaderLease, replicas::Replicas, view::SetView};
-pub use self::{
+pub(crate) use self::{
     replicas::Replica,
     upstream::{AGE_UNKNOWN, HandOver, Link, Order, Upstream},
 };
-use super::{
+use super::storage::Storage;
+pub(crate) use crate::placement::Advertised;
+use crate::{
     error::{Code, Error, Result},
-    storage::Storage,
+    sync::{Mutex, RwLock},
 };
-pub use crate::placement::Advertised;
-use crate::sync::{Mutex, RwLock};
 
 /// The replicas of this node, and its primary if it is a replica.
 #[derive(Debug)]
-pub struct Replication {
+pub(crate) struct Replication {
     replicas: Mutex<Replicas>,
     /// Changes whenever a replica has confirmed frames or is gone.
     confirmed: watch::Sender<()>,
@@ -76,8 +76,6 @@ pub struct Replication {
     pub(super) rejection: RecentReason,
     /// Changes when this member has another primary, or has stopped being it.
     pub(crate) failovers: watch::Sender<()>,
-    /// When a backup was last complete, in milliseconds since 1970; 0: not since the start.
-    backed_up_at: AtomicU64,
 }
 
 /// The reason for a warning that ends unless it is repeated.
@@ -124,14 +122,13 @@ impl Default for Replication {
             rival: RecentReason::default(),
             rejection: RecentReason::default(),
             failovers: watch::Sender::new(()),
-            backed_up_at: AtomicU64::new(0),
         }
     }
 }
 
 /// The replica set of a node, as its clients see it.
 #[derive(Clone, Debug, Default)]
-pub struct ReplicaSet {
+pub(crate) struct ReplicaSet {
     /// The number of members that vote. Zero: the node is in no set, or does not know the members yet.
     pub voters: usize,
     /// The members by their ids.
@@ -163,14 +160,14 @@ impl ReplicaSet {
     }
 
     /// The members, the primary first.
-    pub fn nodes(&self) -> Vec<&Advertised> {
+    pub(crate) fn nodes(&self) -> Vec<&Advertised> {
         let mut nodes: Vec<_> = self.members.iter().collect();
         nodes.sort_by_key(|(id, _)| Some(**id) != self.primary);
         nodes.into_iter().map(|(_, node)| node).collect()
     }
 
     /// The Redis ports of the members. A member without one is left out.
-    pub fn ports(&self) -> BTreeMap<u64, &Address> {
+    pub(crate) fn ports(&self) -> BTreeMap<u64, &Address> {
         self.members.iter().filter_map(|(id, member)| Some((*id, member.resp.as_ref()?))).collect()
     }
 }
@@ -185,19 +182,19 @@ pub struct Names {
 }
 
 /// An id in hexadecimal.
-pub fn show_id(id: [u8; 16]) -> String {
+pub(crate) fn show_id(id: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(id))
 }
 
 /// How long `/health` warns of another primary. The two meet every two seconds.
 const RIVAL_FOR: Duration = Duration::from_secs(10);
 /// Reported by a removed member of a replica set.
-pub const REMOVED: &str =
+pub(crate) const REMOVED: &str =
     "this node was removed from its replica set: stop it, or run `cluster add` for it on a member";
 
 impl Replication {
     /// Sets the members of this node's replica set. [`elected`](Self::elected) sets their primary.
-    pub fn set_members(&self, set: ReplicaSet) {
+    pub(crate) fn set_members(&self, set: ReplicaSet) {
         *self.set.write() = set;
         self.confirmed.send_replace(());
     }
@@ -239,18 +236,8 @@ impl Replication {
         self.is_incomplete.store(!is_complete, Ordering::Relaxed);
     }
 
-    /// Records that a backup has read everything that was durable when it began.
-    pub(crate) fn backed_up(&self, now: UnixMillis) {
-        self.backed_up_at.store(now.0, Ordering::Relaxed);
-    }
-
-    /// When a backup was last complete; `None`: not since this node started.
-    pub fn last_backup_at(&self) -> Option<UnixMillis> {
-        Some(self.backed_up_at.load(Ordering::Relaxed)).filter(|at| *at > 0).map(UnixMillis)
-    }
-
     /// How many nodes have a write on their disks when it is confirmed, and how many there are.
-    pub fn acks(&self) -> (usize, usize) {
+    pub(crate) fn acks(&self) -> (usize, usize) {
         match self.set.read().voters {
             0 => (1, 1),
             voters => (voters / 2 + 1, voters),
@@ -275,45 +262,45 @@ impl ReplicatedLog {
     }
 
     /// The state of replication.
-    pub fn replication(&self) -> &Replication {
+    pub(crate) fn replication(&self) -> &Replication {
         &self.replication
     }
 
     /// The addresses at which others reach this node.
-    pub fn names(&self) -> &Names {
+    pub(crate) fn names(&self) -> &Names {
         self.names.get_or_init(Names::default)
     }
 
     /// Sets the addresses at which others reach this node, once.
-    pub fn set_names(&self, names: Names) {
+    pub(crate) fn set_names(&self, names: Names) {
         if self.names.set(names).is_err() {
             tracing::warn!("the addresses of this node were already set");
         }
     }
 
     /// The name of this node: in its replica set, else that of `--node-id`, else `local`.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let in_set = Some(self.set_view().name.clone()).filter(|name| !name.is_empty());
         in_set.or_else(|| self.replication.name.get().cloned()).unwrap_or_else(|| "local".to_owned())
     }
 
     /// Sets the name of `--node-id`, once.
-    pub fn set_name(&self, name: &str) {
+    pub(crate) fn set_name(&self, name: &str) {
         self.replication.name.get_or_init(|| name.to_owned());
     }
 
     /// Whether this node takes writes or follows another node.
-    pub fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         if self.replication.leader_lease.is_over() { Role::Replica } else { self.storage.engine.role() }
     }
 
     /// Whether this node is in a replica set.
-    pub fn is_member(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.storage.engine.is_member()
     }
 
     /// The replica set that this node is in, with the primary of this moment.
-    pub fn replica_set(&self) -> ReplicaSet {
+    pub(crate) fn replica_set(&self) -> ReplicaSet {
         let set = self.replication.set.read().clone();
         let primary = match self.role() {
             Role::Primary => set.members.contains_key(&set.own).then_some(set.own),
@@ -332,13 +319,13 @@ impl ReplicatedLog {
     }
 
     /// Whether this node was removed from its replica set.
-    pub fn was_removed(&self) -> bool {
+    pub(crate) fn was_removed(&self) -> bool {
         self.replication.set.read().is_removed
     }
 
     /// # Errors
     /// `Behind` on a removed member, which learns of no revocation and so serves no data.
-    pub fn refuse_if_removed(&self) -> Result<()> {
+    pub(crate) fn refuse_if_removed(&self) -> Result<()> {
         if self.was_removed() { Err(Error::new(Code::Behind, REMOVED)) } else { Ok(()) }
     }
 
@@ -352,7 +339,7 @@ impl ReplicatedLog {
     }
 
     /// Whether this member of a replica set still has to copy the data of the others.
-    pub fn is_incomplete(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         self.role() == Role::Replica
             && (self.replication.is_incomplete.load(Ordering::Relaxed)
                 || self.was_removed()
@@ -360,7 +347,7 @@ impl ReplicatedLog {
     }
 
     /// Whether it can also expect that data. None will arrive at a removed member.
-    pub fn awaits_data(&self) -> bool {
+    pub(crate) fn awaits_data(&self) -> bool {
         self.is_incomplete() && !self.was_removed()
     }
 }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use emberkeep_storage::{
-    Background, Components, OpenOptions, Scope, Settings,
-    clock::Clock,
-    sim::{clock::SimClock, disk::SimDisk},
+    Background, Clock, Components, Settings,
+    internal::{
+        OpenOptions, Scope,
+        sim::{clock::SimClock, disk::SimDisk},
+    },
 };
 
 use super::{
@@ -47,7 +49,7 @@ impl Node {
 }
 
 impl Storage {
-    pub fn simulated_with(disk: &SimDisk, clock: Arc<dyn Clock>) -> Arc<Storage> {
+    pub(crate) fn simulated_with(disk: &SimDisk, clock: Arc<dyn Clock>) -> Arc<Storage> {
         let flags = Values::of(&Settings::new("/data"), Scope::default());
         let options = (&flags, OpenOptions::default());
         open_storage(Settings::new("/data"), options, components(disk, clock), &Opening::Primary, &|_| ())
@@ -56,32 +58,32 @@ impl Storage {
 }
 
 impl ReplicatedLog {
-    pub fn simulated() -> Arc<ReplicatedLog> {
+    pub(crate) fn simulated() -> Arc<ReplicatedLog> {
         ReplicatedLog::new(&Storage::simulated_with(&SimDisk::new(), Arc::new(SimClock::new())))
     }
 }
 
 impl ConfigStore {
-    pub fn simulated() -> Arc<ConfigStore> {
+    pub(crate) fn simulated() -> Arc<ConfigStore> {
         ConfigStore::new(&ReplicatedLog::simulated())
     }
 }
 
 impl Access {
-    pub fn simulated() -> Arc<Access> {
+    pub(crate) fn simulated() -> Arc<Access> {
         Access::new(&Topology::new(&ConfigStore::simulated()))
     }
 }
 
 impl LiveSettings {
-    pub fn simulated() -> Arc<LiveSettings> {
+    pub(crate) fn simulated() -> Arc<LiveSettings> {
         let access = Access::simulated();
         LiveSettings::new(&access, Values::of(access.storage.settings(), Scope::default()))
     }
 }
 
 impl HealthMonitor {
-    pub fn simulated() -> Arc<HealthMonitor> {
+    pub(crate) fn simulated() -> Arc<HealthMonitor> {
         let live = LiveSettings::simulated();
         HealthMonitor::new(&live, &ImportMode::new(&live.topology))
     }

@@ -31,9 +31,9 @@ use tracing_subscriber::{
 };
 
 use crate::{
-    config::log::{LogFormat, LogSettings},
+    error::{Code, Error, Result},
     name,
-    node::error::{Code, Error, Result},
+    settings::log::{LogFormat, LogSettings},
 };
 
 /// Sets the level of the installed log. Returns false if that log no longer exists.
@@ -46,7 +46,7 @@ static SET_LEVEL: OnceLock<SetLevel> = OnceLock::new();
 /// # Errors
 /// `InvalidArgument` if a level is not known.
 pub fn init_log(settings: &LogSettings) -> Result<()> {
-    let level = match (&settings.level, emberkeep_client::input::variable(name::ENV_LOG)) {
+    let level = match (&settings.level, emberkeep_client::internal::input::variable(name::ENV_LOG)) {
         (Some(level), _) => parse_level("the log level", level)?,
         (None, Some(level)) => parse_level(name::ENV_LOG, &level.to_string_lossy())?,
         (None, None) => LevelFilter::INFO,

@@ -3,6 +3,6 @@
 //! Not here: metrics and traces.
 
 mod log;
-pub mod startup;
+pub(crate) mod startup;
 
 pub use self::log::{init_log, set_log_level};

@@ -4,16 +4,19 @@
 
 use std::{fmt::Write, net::SocketAddr, time::Duration};
 
-use emberkeep_storage::{Progress, RecoveryReport, Restart, Settings};
+use emberkeep_storage::{
+    Settings,
+    internal::{Progress, RecoveryReport, Restart},
+};
 
 use crate::{
-    config::{
-        memory,
-        units::{show_bytes, show_span},
-    },
     name,
     node::{Fsync, Node},
     replies::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
+    settings::{
+        memory,
+        units::{show_bytes, show_span},
+    },
     system,
 };
 
@@ -27,23 +30,29 @@ pub(crate) fn block(
     (redis_threads, http_threads): (Option<usize>, Option<usize>),
     memory_percent: Option<u8>,
 ) -> String {
-    let stats = node.stats();
-    let settings =
-        &Settings { max_bytes: stats.max_bytes, max_items: stats.max_items, ..node.settings().clone() };
+    let stats = node.storage().stats();
+    let settings = &Settings {
+        max_bytes: stats.max_bytes,
+        max_items: stats.max_items,
+        ..node.storage().settings().clone()
+    };
     let allowed = system::allowed_memory();
     let mut out = format!("{} {}\n", name::PRODUCT, name::VERSION);
     let data = match settings.fsync {
         Fsync::Off => {
-            format!("in memory only; {} is not loaded and holds only exports", node.data_dir().display())
+            format!(
+                "in memory only; {} is not loaded and holds only exports",
+                node.storage().data_dir().display()
+            )
         }
-        _ => node.data_dir().display().to_string(),
+        _ => node.storage().data_dir().display().to_string(),
     };
     line(&mut out, "data", &data);
-    if let Some(upstream) = node.upstream() {
+    if let Some(upstream) = node.log().upstream() {
         let primary = upstream.primary;
         line(&mut out, "role", &format!("replica of {primary}: serves reads, and forwards writes to it"));
     }
-    let durability = if node.is_member() { durability_of_set(node) } else { durability(settings) };
+    let durability = if node.log().is_member() { durability_of_set(node) } else { durability(settings) };
     line(&mut out, "durability", &durability);
     line(&mut out, "memory", &memory(settings, memory::origin(memory_percent, allowed)));
     if let Some(tier) = node.engine().tier() {
@@ -110,7 +119,7 @@ pub(crate) fn block(
     if !threads.is_empty() {
         line(&mut out, "threads", &threads.join(", "));
     }
-    let access = match (node.requires_key(), node.has_keys()) {
+    let access = match (node.access().requires_key(), node.access().has_keys()) {
         (false, _) => "clients need no key",
         (true, false) if !node.access().has_closing_key() => {
             "the Redis port has users; HTTP and gRPC are closed until there is an API key (--admin-key-file)"
@@ -139,7 +148,7 @@ pub(crate) fn block(
 }
 
 /// The progress of the recovery, `elapsed` after its start.
-pub fn progress(progress: &Progress, elapsed: Duration) -> String {
+pub(crate) fn progress(progress: &Progress, elapsed: Duration) -> String {
     match *progress {
         Progress::Snapshot { done, total } => format!("snapshot, {done} of {total} files"),
         Progress::Log { done, total } => {
@@ -169,7 +178,7 @@ fn durability_of_set(node: &Node) -> String {
             "always: a write is acknowledged when a majority has it on disk; no kill, power cut or failover loses such a write"
         }
     };
-    match node.replication().leader_lease().allows_one() {
+    match node.log().replication().leader_lease().allows_one() {
         true => format!(
             "{usual}. A write at the level ONE waits only for the primary, and a failover can lose it"
         ),

@@ -9,7 +9,7 @@ mod tests;
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use serde::{Deserialize, Serialize};
 
 use super::{FIRST, Map, Set, map::SETS_MAX};
@@ -93,21 +93,21 @@ impl Drained {
 }
 
 impl Scaling {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Scaling::default()
     }
 
-    pub fn has_drained(&self, set: u16) -> bool {
+    pub(crate) fn has_drained(&self, set: u16) -> bool {
         self.drained.iter().any(|drained| drained.number == set)
     }
 
     /// Whether this drained set is the one to join again. The platform keeps the nodes that were drained last.
-    pub fn recalls(&self, set: u16, map: &Map) -> bool {
+    pub(crate) fn recalls(&self, set: u16, map: &Map) -> bool {
         self.wanted > map.sets.len() && self.drained.last().is_some_and(|drained| drained.number == set)
     }
 
     /// Follows a change of the map. A set that is forgotten in the middle of its drain must keep its keys.
-    pub fn follow(&mut self, before: &Map, after: &Map) {
+    pub(crate) fn follow(&mut self, before: &Map, after: &Map) {
         self.drained.retain(|drained| {
             let had_slots = before.sets.get(&drained.number).is_some_and(|set| !set.slots.is_empty());
             after.sets.contains_key(&drained.number)
@@ -116,7 +116,7 @@ impl Scaling {
     }
 
     /// Takes a step. Without a map there is one set, which can only want more.
-    pub fn apply(&mut self, step: Step, map: Option<&mut Map>) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, step: Step, map: Option<&mut Map>) -> Result<(), String> {
         match (step, map) {
             (Step::Want(sets), _) => self.wanted = sets,
             (Step::Drain(number), Some(map)) => {
@@ -181,7 +181,7 @@ impl Fill {
         part as f64 / self.max.max(1) as f64
     }
 
-    pub fn is_under_pressure(&self) -> bool {
+    pub(crate) fn is_under_pressure(&self) -> bool {
         self.share(self.unevictable) > PRESSURE
     }
 
@@ -198,7 +198,7 @@ pub(crate) struct Curve {
 }
 
 impl Curve {
-    pub fn ratios(self) -> [f64; 4] {
+    pub(crate) fn ratios(self) -> [f64; 4] {
         self.hits_per_million.map(|hits| f64::from(hits) / 1e6)
     }
 }
@@ -218,7 +218,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// The largest share that this part has of a limit.
-    pub fn fullest(&self, part: impl Fn(&Fill) -> u64) -> f64 {
+    pub(crate) fn fullest(&self, part: impl Fn(&Fill) -> u64) -> f64 {
         self.limits().map(|fill| fill.share(part(fill))).fold(0.0, f64::max)
     }
 
@@ -274,7 +274,7 @@ pub(crate) struct Autoscaler {
 
 impl Autoscaler {
     /// `sets` are in the order of [`Map::by_address`], and `now` is monotonic.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         settings: &Autoscale,
         scaling: &Scaling,

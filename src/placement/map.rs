@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::{Address, SLOTS};
+use emberkeep_client::internal::{Address, SLOTS};
 use serde::{Deserialize, Serialize};
 
 use super::{Slots, target};
 
 /// The number of the set that keeps the map.
-pub const FIRST: u16 = 1;
+pub(crate) const FIRST: u16 = 1;
 /// The map has to fit into the configuration of a data set.
 pub(super) const SETS_MAX: usize = 100;
 /// Maps with a greater epoch are refused, because it could overflow. No real cluster gets there.
@@ -25,7 +25,7 @@ pub(crate) const WEIGHT_MAX: u32 = 100;
 /// Which set has which slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Map {
+pub(crate) struct Map {
     /// The data set of the first set, which identifies the cluster.
     pub cluster: String,
     /// Of two maps the one with the higher epoch is newer.
@@ -41,7 +41,7 @@ pub struct Map {
 /// A replica set, as others see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Set {
+pub(crate) struct Set {
     /// Its data set.
     pub data_set: String,
     /// Its share of the slots, relative to the other weights. 0: it gives its slots away, and leaves when it has none.
@@ -55,7 +55,7 @@ pub struct Set {
 /// Where clients reach a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Advertised {
+pub(crate) struct Advertised {
     /// Over HTTP.
     pub http: Address,
     /// Its Redis port, if it has one.
@@ -65,7 +65,7 @@ pub struct Advertised {
 /// Slots on their way from one set to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Move {
+pub(crate) struct Move {
     /// The set that has them until the move is completed.
     pub from: u16,
     /// The set that has them afterwards.
@@ -76,14 +76,14 @@ pub struct Move {
 
 impl Map {
     /// The map of a cluster with one set, which has all slots.
-    pub fn of_one(data_set: String, nodes: Vec<Advertised>) -> Map {
+    pub(crate) fn of_one(data_set: String, nodes: Vec<Advertised>) -> Map {
         let set = Set { data_set: data_set.clone(), weight: 1, slots: Slots::all(), nodes };
         let (sets, moves) = ([(FIRST, set)].into(), BTreeMap::new());
         Map { cluster: data_set, epoch: 1, sets, last_number: FIRST, moves }
     }
 
     /// Whether the map is consistent: it may come from the network.
-    pub fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         let mut seen = Slots::default();
         let is_alone = |set: &Set| {
             let is_alone = seen.is_disjoint(&set.slots);
@@ -102,12 +102,12 @@ impl Map {
     }
 
     /// The set that has a slot.
-    pub fn owner(&self, slot: u16) -> Option<(u16, &Set)> {
+    pub(crate) fn owner(&self, slot: u16) -> Option<(u16, &Set)> {
         self.sets.iter().find(|(_, set)| set.slots.has(slot)).map(|(number, set)| (*number, set))
     }
 
     /// The nodes of a set, the primary first. Empty if there is no such set.
-    pub fn nodes(&self, number: u16) -> &[Advertised] {
+    pub(crate) fn nodes(&self, number: u16) -> &[Advertised] {
         self.sets.get(&number).map_or(&[], |set| &set.nodes)
     }
 
@@ -115,7 +115,12 @@ impl Map {
     ///
     /// # Errors
     /// An error text if a limit is exceeded.
-    pub fn join(&mut self, data_set: &str, weight: u32, nodes: Vec<Advertised>) -> Result<u16, String> {
+    pub(crate) fn join(
+        &mut self,
+        data_set: &str,
+        weight: u32,
+        nodes: Vec<Advertised>,
+    ) -> Result<u16, String> {
         if let Some((number, _)) = self.sets.iter().find(|(_, set)| set.data_set == data_set) {
             return Ok(*number);
         }
@@ -136,7 +141,7 @@ impl Map {
     ///
     /// # Errors
     /// An error text if the set or the weight is invalid.
-    pub fn weigh(&mut self, number: u16, weight: u32) -> Result<(), String> {
+    pub(crate) fn weigh(&mut self, number: u16, weight: u32) -> Result<(), String> {
         if weight > WEIGHT_MAX {
             return Err(format!("a weight is at most {WEIGHT_MAX}, got={weight}"));
         }
@@ -155,7 +160,7 @@ impl Map {
     ///
     /// # Errors
     /// An error text if there is no such set, or it is the first one.
-    pub fn forget(&mut self, number: u16) -> Result<(), String> {
+    pub(crate) fn forget(&mut self, number: u16) -> Result<(), String> {
         if number == FIRST {
             return Err("the first replica set keeps the map of the cluster: run `cluster recover` on one of its nodes".to_owned());
         }
@@ -167,7 +172,7 @@ impl Map {
     }
 
     /// Updates the nodes of a set.
-    pub fn report(&mut self, number: u16, nodes: Vec<Advertised>) {
+    pub(crate) fn report(&mut self, number: u16, nodes: Vec<Advertised>) {
         let known = self.sets.get_mut(&number).filter(|set| set.nodes != nodes && nodes.len() <= NODES_MAX);
         if let Some(set) = known {
             set.nodes = nodes;
@@ -175,14 +180,9 @@ impl Map {
         }
     }
 
-    /// Begins moves towards the [`target`], at most one for each set. Only sets that are `able` take part. Also removes sets
-    /// that were to leave and have no slots any more.
-    pub fn plan(&mut self, able: impl Fn(u16) -> bool) {
-        self.plan_between(|from, to| able(from) && able(to));
-    }
-
-    /// As [`plan`](Self::plan). `able` judges the old and the new set of a move together.
-    pub(crate) fn plan_between(&mut self, able: impl Fn(u16, u16) -> bool) {
+    /// Begins moves towards the [`target`], at most one for each set. `able` judges the old and the new set of a move together.
+    /// Also removes sets that were to leave and have no slots any more.
+    pub(crate) fn plan(&mut self, able: impl Fn(u16, u16) -> bool) {
         let before = self.sets.len();
         let moves = &self.moves;
         let is_busy = |number: u16| moves.values().any(|listed| listed.from == number || listed.to == number);
@@ -216,7 +216,7 @@ impl Map {
     }
 
     /// Completes a move: from now on the new set has the slots. False if the move is not under way.
-    pub fn complete(&mut self, id: u64) -> bool {
+    pub(crate) fn complete(&mut self, id: u64) -> bool {
         let Some(Move { from, to, slots }) = self.moves.remove(&id) else { return false };
         self.epoch += 1;
         self.sets.get_mut(&from).expect("a set with a move stays").slots.remove(&slots);
@@ -225,7 +225,7 @@ impl Map {
     }
 
     /// Gives a move a new number, so that an earlier attempt to carry it out cannot complete it any more.
-    pub fn restart(&mut self, id: u64) {
+    pub(crate) fn restart(&mut self, id: u64) {
         if let Some(listed) = self.moves.remove(&id) {
             self.epoch += 1;
             self.moves.insert(self.epoch, listed);
@@ -233,7 +233,7 @@ impl Map {
     }
 
     /// Cancels a move: the old set keeps the slots. False if the move is not under way.
-    pub fn end(&mut self, id: u64) -> bool {
+    pub(crate) fn end(&mut self, id: u64) -> bool {
         let is_ended = self.moves.remove(&id).is_some();
         self.epoch += u64::from(is_ended);
         is_ended

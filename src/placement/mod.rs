@@ -1,6 +1,6 @@
 //! Which replica set has which keys, in a cluster of several sets. Pure functions: no clock, no network, no disk.
 //!
-//! A key belongs to a slot ([`emberkeep_client::slot_of`]), and the [`Map`] names the set of each slot. The first set keeps the
+//! A key belongs to a slot ([`emberkeep_client::internal::slot_of`]), and the [`Map`] names the set of each slot. The first set keeps the
 //! map; all others have a copy in their own logs, as a [`Placement`].
 //!
 //! A slot changes its set by a [`Move`]:
@@ -26,17 +26,17 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::slots::Slots;
 pub(crate) use self::{map::WEIGHT_MAX, served::ServedSince};
-pub use self::{
+pub(crate) use self::{
     map::{Advertised, FIRST, Map, Move, Set},
     ring::target,
-    slots::Slots,
 };
 
 /// What a replica set knows about its place in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Placement {
+pub(crate) struct Placement {
     /// Its number.
     pub own: u16,
     /// The map as this set knows it. That of the first set is authoritative.
@@ -48,7 +48,7 @@ pub struct Placement {
 
 /// Who serves a slot, as far as a set knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner<'a> {
+pub(crate) enum Owner<'a> {
     /// This set.
     Own,
     /// No set at the moment, because the slot is frozen or its owner is unknown. This is decided soon.
@@ -59,7 +59,7 @@ pub enum Owner<'a> {
 
 impl Placement {
     /// The slots that this set serves.
-    pub fn served(&self) -> Slots {
+    pub(crate) fn served(&self) -> Slots {
         let mut served = self.owned();
         self.frozen_moves().for_each(|frozen| served.remove(&frozen.slots));
         served
@@ -75,7 +75,7 @@ impl Placement {
     }
 
     /// Who serves a slot.
-    pub fn owner(&self, slot: u16) -> Owner<'_> {
+    pub(crate) fn owner(&self, slot: u16) -> Owner<'_> {
         // Most requests reach the right set, and should not pay for a search of all.
         let own = self.map.sets.get(&self.own).filter(|own| own.slots.has(slot));
         match own.map(|own| (self.own, own)).or_else(|| self.map.owner(slot)) {
@@ -91,7 +91,7 @@ impl Placement {
     }
 
     /// The placement of a set that waits to join a cluster. It has no number, and no slot has an owner.
-    pub fn awaited() -> Placement {
+    pub(crate) fn awaited() -> Placement {
         let (sets, moves) = Default::default();
         let map = Map { cluster: String::new(), epoch: 0, sets, last_number: 0, moves };
         Placement { own: 0, map, frozen: BTreeSet::new() }
@@ -109,32 +109,27 @@ impl Placement {
     }
 
     /// Whether this set still waits to join a cluster.
-    pub fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         self.own == 0
     }
 
     /// Whether a slot is on its way to this set.
-    pub fn is_migrating_in(&self, slot: u16) -> bool {
+    pub(crate) fn is_migrating_in(&self, slot: u16) -> bool {
         self.coming().is_some_and(|(_, listed)| listed.slots.has(slot))
     }
 
-    /// The earlier name of [`is_migrating_in`](Self::is_migrating_in).
-    pub fn is_coming(&self, slot: u16) -> bool {
-        self.is_migrating_in(slot)
-    }
-
     /// The move that brings slots to this set, with its number.
-    pub fn coming(&self) -> Option<(u64, &Move)> {
+    pub(crate) fn coming(&self) -> Option<(u64, &Move)> {
         self.map.moves.iter().find(|(_, listed)| listed.to == self.own).map(|(id, listed)| (*id, listed))
     }
 
     /// Whether slots are on their way to or from this set.
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn is_changing(&self) -> bool {
         self.map.moves.values().any(|listed| [listed.from, listed.to].contains(&self.own))
     }
 
     /// Adopts a newer map. False if it is not newer, is inconsistent, or is that of another cluster.
-    pub fn learn(&mut self, map: Map) -> bool {
+    pub(crate) fn learn(&mut self, map: Map) -> bool {
         let is_newer = map.cluster == self.map.cluster && map.epoch > self.map.epoch && map.is_sound();
         if is_newer {
             self.frozen.retain(|id| map.moves.contains_key(id));
@@ -144,7 +139,7 @@ impl Placement {
     }
 
     /// Stops serving the slots of a move. False if the move is not known, or not from this set.
-    pub fn freeze(&mut self, id: u64) -> bool {
+    pub(crate) fn freeze(&mut self, id: u64) -> bool {
         let is_known = self.map.moves.get(&id).is_some_and(|listed| listed.from == self.own);
         if is_known {
             self.frozen.insert(id);

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::SLOTS;
+use emberkeep_client::internal::SLOTS;
 
 /// Points on the ring for each unit of weight.
 const POINTS: u32 = 150;
@@ -16,7 +16,7 @@ const POINTS: u32 = 150;
 const TOLERANCE: usize = 20;
 
 /// The set that each slot should have. `weights`: of all sets; one with weight 0 gets no slot. `now`: the set of each slot now.
-pub fn target(weights: &BTreeMap<u16, u32>, now: &[u16]) -> Vec<u16> {
+pub(crate) fn target(weights: &BTreeMap<u16, u32>, now: &[u16]) -> Vec<u16> {
     let fair = fair_shares(weights);
     let mut held: BTreeMap<u16, Vec<u16>> = weights.keys().map(|set| (*set, Vec::new())).collect();
     now.iter().zip(0..SLOTS).for_each(|(set, slot)| held.entry(*set).or_default().push(slot));

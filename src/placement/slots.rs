@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use emberkeep_client::SLOTS;
+use emberkeep_client::internal::SLOTS;
 use serde::{Deserialize, Serialize};
 
 const WORDS: usize = SLOTS as usize / 64;

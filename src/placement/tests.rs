@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use emberkeep_client::{Address, SLOTS};
+use emberkeep_client::internal::{Address, SLOTS};
 use proptest::prelude::*;
 
 use super::*;
@@ -94,7 +94,7 @@ fn cluster_of_two() -> Map {
 /// Carries out all moves.
 fn settle(map: &mut Map) {
     for _ in 0..200 {
-        map.plan(|_| true);
+        map.plan(|_, _| true);
         let under_way: Vec<u64> = map.moves.keys().copied().collect();
         if under_way.is_empty() {
             return;
@@ -130,7 +130,7 @@ fn a_slot_has_one_owner_at_every_step_of_a_move_and_whatever_a_set_has_heard() {
         assert!(one.is_disjoint(&two));
         (one.len(), two.len())
     };
-    first.map.plan(|_| true);
+    first.map.plan(|_, _| true);
     let (id, slots) = first.map.moves.iter().map(|(id, listed)| (*id, listed.slots.clone())).next().unwrap();
     let slot = slots.iter().next().unwrap();
     assert_eq!(owners(&first, &other), (16_384, 0));
@@ -209,7 +209,7 @@ fn the_epoch_rises_exactly_when_the_map_changes() {
         (true, |map| drop(map.weigh(2, 100))),
         (true, |map| drop(map.forget(4))),
         (true, |map| map.report(2, nodes(20))),
-        (true, |map| map.plan(|_| true)),
+        (true, |map| map.plan(|_, _| true)),
         (true, |map| assert!(map.complete(MOVE))),
         (true, |map| assert!(map.end(MOVE))),
         (true, |map| map.restart(MOVE)),
@@ -217,7 +217,7 @@ fn the_epoch_rises_exactly_when_the_map_changes() {
         (false, |map| assert!(map.forget(FIRST).is_err() && map.forget(9).unwrap_err().contains("number=9"))),
         (false, |map| map.report(2, vec![])),
         (false, |map| map.report(2, nodes(21))),
-        (false, |map| map.plan(|set| set != 4)),
+        (false, |map| map.plan(|from, to| from != 4 && to != 4)),
         (false, |map| assert!(!map.end(1) && !map.complete(1))),
         (false, |map| map.restart(1)),
     ];
@@ -254,7 +254,7 @@ fn a_drained_set_stays_while_slots_are_on_their_way_to_it() {
     for set in map.sets.values_mut().skip(2) {
         (set.weight, set.slots) = (0, Slots::default());
     }
-    map.plan(|_| false);
+    map.plan(|_, _| false);
     assert_eq!((map.epoch, Vec::from_iter(map.sets.into_keys())), (MOVE + 1, vec![1, 2, 3]));
 }
 

@@ -38,23 +38,27 @@ pub(crate) struct ZonePolicy {
 
 impl ZonePolicy {
     /// Whether the members of this zone should vote.
-    pub fn lets_vote(&self, zone: Option<&String>) -> bool {
+    pub(crate) fn lets_vote(&self, zone: Option<&String>) -> bool {
         self.voting.is_empty() || zone.is_some_and(|zone| self.voting.contains(zone))
     }
 
     /// Whether a primary may stay in this zone.
-    pub fn lets_lead(&self, zone: Option<&String>) -> bool {
+    pub(crate) fn lets_lead(&self, zone: Option<&String>) -> bool {
         self.lets_vote(zone) && self.primary.as_ref().is_none_or(|primary| zone == Some(primary))
     }
 
     /// The policy that leads from `zone`. If that does not vote yet, it replaces the voting zones.
-    pub fn switched_to(&self, zone: &String) -> ZonePolicy {
+    pub(crate) fn switched_to(&self, zone: &String) -> ZonePolicy {
         let voting = if self.lets_vote(Some(zone)) { self.voting.clone() } else { [zone.clone()].into() };
         ZonePolicy { revision: self.revision, primary: Some(zone.clone()), voting }
     }
 
     /// The members that should not vote. If the voting zones have too few members, as after a wrong `--zone`, no vote is taken away.
-    pub fn remote(&self, zones: &BTreeMap<u64, Option<String>>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
+    pub(crate) fn remote(
+        &self,
+        zones: &BTreeMap<u64, Option<String>>,
+        voters: &BTreeSet<u64>,
+    ) -> BTreeSet<u64> {
         let outside: BTreeSet<u64> =
             zones.iter().filter(|(_, zone)| !self.lets_vote(zone.as_ref())).map(|(id, _)| *id).collect();
         let without_vote = &outside - voters;
@@ -65,7 +69,7 @@ impl ZonePolicy {
     }
 
     /// Why a set of these members can never follow this policy.
-    pub fn misfit(&self, members: &[ZoneMember]) -> Option<String> {
+    pub(crate) fn misfit(&self, members: &[ZoneMember]) -> Option<String> {
         let known: BTreeSet<&String> = members.iter().flat_map(|member| &member.zone).collect();
         let voting = members.iter().filter(|member| self.lets_vote(member.zone.as_ref())).count();
         if let Some(zone) = self.primary.iter().chain(&self.voting).find(|zone| !known.contains(zone)) {
@@ -82,7 +86,7 @@ impl ZonePolicy {
     }
 
     /// Why a set of these members cannot change to this policy now.
-    pub fn refusal(&self, members: &[ZoneMember]) -> Option<String> {
+    pub(crate) fn refusal(&self, members: &[ZoneMember]) -> Option<String> {
         if let Some(misfit) = self.misfit(members) {
             return Some(misfit);
         }
@@ -98,7 +102,7 @@ impl ZonePolicy {
     }
 
     /// Why a set of these members does not follow this policy yet.
-    pub fn pending(&self, members: &[ZoneMember]) -> Option<String> {
+    pub(crate) fn pending(&self, members: &[ZoneMember]) -> Option<String> {
         let Some(primary) = members.iter().find(|member| member.is_primary) else {
             return Some("there is no primary".to_owned());
         };
@@ -153,7 +157,7 @@ pub(crate) struct ZoneState {
 
 impl ZoneState {
     /// The members of each zone.
-    pub fn by_zone(&self) -> BTreeMap<&str, Vec<&ZoneMember>> {
+    pub(crate) fn by_zone(&self) -> BTreeMap<&str, Vec<&ZoneMember>> {
         let mut zones = BTreeMap::<_, Vec<_>>::new();
         for member in &self.members {
             member.zone.iter().for_each(|zone| zones.entry(zone.as_str()).or_default().push(member));
@@ -162,14 +166,14 @@ impl ZoneState {
     }
 
     /// The lag of the best member of each zone: what a recovery there would lose.
-    pub fn lags(&self) -> impl Iterator<Item = (&str, (u64, u64))> {
+    pub(crate) fn lags(&self) -> impl Iterator<Item = (&str, (u64, u64))> {
         self.by_zone()
             .into_iter()
             .filter_map(|(zone, members)| Some((zone, members.iter().filter_map(|member| member.lag).min()?)))
     }
 
     /// A voting zone, among several, whose loss would leave no quorum.
-    pub fn critical_zone(&self) -> Option<&str> {
+    pub(crate) fn critical_zone(&self) -> Option<&str> {
         let all = self.members.iter().filter(|member| member.votes).count();
         let is_critical = |members: &[&ZoneMember]| {
             let voters = members.iter().filter(|member| member.votes).count();
@@ -179,14 +183,14 @@ impl ZoneState {
     }
 
     /// A zone of the cluster in which this set still needs a member: a remote zone, or any second zone.
-    pub fn lacking<'a>(&self, all: &BTreeSet<&'a str>) -> Option<&'a str> {
+    pub(crate) fn lacking<'a>(&self, all: &BTreeSet<&'a str>) -> Option<&'a str> {
         let own = self.by_zone();
         let needs_all = own.len() == 1 || !self.policy.voting.is_empty();
         all.iter().copied().find(|zone| needs_all && !own.contains_key(zone))
     }
 
     /// The member at this address.
-    pub fn at(&self, url: &str) -> Option<&ZoneMember> {
+    pub(crate) fn at(&self, url: &str) -> Option<&ZoneMember> {
         self.members.iter().find(|member| member.url == url)
     }
 }

@@ -19,7 +19,10 @@
 
 use std::io::{self, Read, Write};
 
-use emberkeep_storage::{DataType, Element, UnixMillis, limits::DEADLINE_MAX, stream::Record};
+use emberkeep_storage::{
+    DataType, Element, UnixMillis,
+    internal::{limits::DEADLINE_MAX, stream::Record},
+};
 
 use super::{
     packed::{Layout, PACKED_LEN, Packed},

@@ -30,14 +30,14 @@
 //!
 //! Format: <https://rdb.fnordig.de/file_format.html>.
 
-pub mod checksum;
+pub(crate) mod checksum;
 pub(crate) mod collection;
 mod packed;
 pub(crate) mod payload;
 mod reader;
 mod skip;
 mod stream;
-pub mod string;
+pub(crate) mod string;
 mod template;
 mod writer;
 
@@ -48,7 +48,7 @@ pub use self::{
 };
 
 /// The type of a string.
-pub const STRING: u8 = 0;
+pub(crate) const STRING: u8 = 0;
 
 /// The property that holds the content type of the next key. Redis and Valkey ignore it.
 const CONTENT_TYPE: &str = "emberkeep-content-type";

@@ -12,7 +12,7 @@
 use std::io::{self, Read, Write};
 
 /// The longest string that Redis holds.
-pub const LEN_MAX: u64 = 512 << 20;
+pub(crate) const LEN_MAX: u64 = 512 << 20;
 
 enum Length {
     Plain(u64),
@@ -24,7 +24,7 @@ enum Length {
 ///
 /// # Errors
 /// `InvalidData` if it is invalid or too long, `UnexpectedEof` if it is incomplete, and the errors of `input`.
-pub fn read(input: &mut impl Read, len_max: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read(input: &mut impl Read, len_max: u64) -> io::Result<Vec<u8>> {
     read_or_skip(input, len_max, len_max).map(|read| read.expect("none is skipped"))
 }
 
@@ -123,7 +123,7 @@ fn bytes(input: &mut impl Read, len: u64) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// The errors of `out`.
-pub fn write(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     write_length(out, bytes.len() as u64)?;
     out.write_all(bytes)
 }

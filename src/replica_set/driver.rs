@@ -4,11 +4,13 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use emberkeep_storage::{
     Lsn,
-    ledger::{Found, Ledger},
-    random::{Random, os_seed},
+    internal::{
+        ledger::{Found, Ledger},
+        random::{Random, os_seed},
+    },
 };
 use futures_util::FutureExt;
 use tokio::{
@@ -42,14 +44,16 @@ use super::{
     upgrade, warmth,
     zones::steering,
 };
-use crate::node::{
-    Node,
+use crate::{
     error::{Code, Error, Result},
-    role::{Decision, Member, Membership},
+    node::{
+        Node,
+        role::{Decision, Member, Membership},
+    },
 };
 
 /// A running member. Dropping it stops it as if the process were killed.
-pub struct Driver {
+pub(crate) struct Driver {
     handlers: Arc<PeerHandlers>,
     /// The task that follows the elections.
     conductor: JoinHandle<()>,
@@ -76,7 +80,7 @@ pub(crate) struct Start {
 
 impl Start {
     /// A start with the default flags.
-    pub fn new(hello: Hello, me: Member, founds: Option<BTreeMap<u64, Member>>) -> Start {
+    pub(crate) fn new(hello: Hello, me: Member, founds: Option<BTreeMap<u64, Member>>) -> Start {
         let (timing, peers, sentinel, redeliver) = Default::default();
         Start { hello, me, founds, timing, peers, sentinel, redeliver }
     }
@@ -104,18 +108,18 @@ impl Driver {
         network: Arc<dyn Network>,
     ) -> io::Result<Driver> {
         // An empty directory is incomplete until it has copied the data.
-        node.replication().set_complete(hello.has_data || founds.is_some());
+        node.log().replication().set_complete(hello.has_data || founds.is_some());
         node.topology().load_recovery_plan().map_err(|error| io::Error::other(error.detail().to_owned()))?;
         let executor = Executor::start(network.has_sockets())?;
         let runtime = executor.handle();
-        let (proposer, proposed) = Proposer::new(node.replication().leader_lease().clone());
+        let (proposer, proposed) = Proposer::new(node.log().replication().leader_lease().clone());
         let proposer = Arc::new(proposer);
         node.engine().join(proposer.clone());
         let data = Arc::new(EngineData::new(node.clone(), proposer.clone()));
         let links = Arc::new(Links::new(network, data.clone(), timing));
         let mut founded = founds.unwrap_or_default();
         // The terms of Raft begin with 1, but the data may already have LSNs of higher terms.
-        let base = node.stats().term;
+        let base = node.storage().stats().term;
         founded.values_mut().for_each(|member| member.base = member.base.max(base));
         // A founder with data begins alone. The Raft log does not contain that data, so the others have to copy it first.
         let invited = match hello.has_data {
@@ -186,7 +190,7 @@ impl Driver {
     }
 
     /// Answers the requests of other members and operators.
-    pub fn answers(&self) -> Arc<dyn Answer> {
+    pub(crate) fn answers(&self) -> Arc<dyn Answer> {
         self.handlers.clone()
     }
 
@@ -197,7 +201,7 @@ impl Driver {
 
     /// Before a clean stop: hands the leadership to another member, if this one leads. No confirmed write is lost, and no write
     /// that waits for a majority.
-    pub async fn hand_over(&self) {
+    pub(crate) async fn hand_over(&self) {
         if self.handlers.leads().is_some()
             && let Err(why) = self.handlers.hand_over(None).await
         {
@@ -206,7 +210,7 @@ impl Driver {
     }
 
     /// Stops taking part. The engine writes all committed groups, and can be closed afterwards.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.conductor.abort();
         // A running conductor would take the end of openraft for a failure, and halt the log.
         while !self.conductor.is_finished() {
@@ -240,7 +244,7 @@ impl std::fmt::Debug for Driver {
 /// Opens the ledger of this member, and creates it the first time. A ledger that is missing later is an error: the member would
 /// have forgotten its votes, and could lead without confirmed writes.
 fn open_ledger(node: &Node) -> Result<(Ledger, Found)> {
-    let (vfs, data_dir) = (node.storage().vfs(), node.data_dir());
+    let (vfs, data_dir) = (node.storage().vfs(), node.storage().data_dir());
     let decision = Decision::load(&*vfs, data_dir)?;
     let membership = decision.membership.clone().unwrap_or_default();
     if membership.has_ledger && !Ledger::exists(&*vfs, data_dir).map_err(Error::from_engine)? {
@@ -284,7 +288,7 @@ async fn next_proposal(
         if let Ok(proposal) = timeout(pause, proposed.recv()).await {
             return proposal;
         }
-        let stored = *node.replication().leader_lease().stored().borrow();
+        let stored = *node.log().replication().leader_lease().stored().borrow();
         // The waiting clients learn of a halted log.
         node.engine().propose_inline(Some(stored)).ok();
     }

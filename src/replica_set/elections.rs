@@ -40,7 +40,7 @@ pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
                     () = handlers.consensus.follow_time(leader.as_ref()) => {}
                 }
             }
-            Role::Stopped { .. } if handlers.node.stats().halted.is_some() => return,
+            Role::Stopped { .. } if handlers.node.storage().stats().halted.is_some() => return,
             Role::Stopped { cause } => {
                 // The server stops, and reports the cause. Without a failed write it is a bug.
                 let bug = || panic!("this member of the replica set has stopped: {cause}");
@@ -63,7 +63,7 @@ pub(super) async fn give_way(handlers: Arc<PeerHandlers>) {
         if handlers.data.leads().is_some()
             && handlers.data.waiting().is_none()
             && handlers.node.monitor().stuck_thread().is_none()
-            && handlers.node.stats().halted.is_none()
+            && handlers.node.storage().stats().halted.is_none()
             && handlers.disk().problem(handlers.consensus.timing()).is_none()
         {
             continue;
@@ -164,7 +164,7 @@ async fn renew_lease(handlers: &PeerHandlers, term: u64) {
         let lease = handlers.consensus.lease(term).filter(|lease| renewed.replace(*lease) != Some(*lease));
         let lease = lease.filter(|lease| awake.is_none_or(|awake| lease.age() < awake));
         if let Some(lease) = lease {
-            node.replication().leader_lease().renew((now + LEASE).saturating_sub(lease.age()));
+            node.log().replication().leader_lease().renew((now + LEASE).saturating_sub(lease.age()));
         }
         if handlers.data.leads().is_some() {
             led_at = Instant::now();

@@ -8,10 +8,10 @@ use std::{fs, io, time::UNIX_EPOCH};
 use bytes::Buf;
 
 use super::{handlers::PeerHandlers, transport::kinds::EXPORT_AGE};
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
     export::ExportName,
-    run_blocking,
+    node::run_blocking,
 };
 
 impl PeerHandlers {

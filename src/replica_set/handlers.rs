@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, pin::Pin, sync::Arc};
 
 use bytes::{Buf, Bytes};
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -27,13 +27,9 @@ use super::{
     zones::{lag::LastLags, layout::Layout},
 };
 use crate::{
-    node::{
-        Node,
-        error::{Code, Error, Result},
-        export::ExportName,
-        role::Member,
-        run_blocking,
-    },
+    error::{Code, Error, Result},
+    export::ExportName,
+    node::{Node, role::Member, run_blocking},
     sync::{Mutex, MutexGuard},
 };
 

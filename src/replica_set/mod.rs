@@ -24,7 +24,7 @@
 //! | `timing` | every interval and timeout |
 
 mod apply_lag;
-pub mod driver;
+pub(crate) mod driver;
 mod elections;
 mod exports;
 mod handlers;
@@ -43,7 +43,7 @@ mod upgrade;
 mod warmth;
 mod zones;
 
-pub use self::{
+pub(crate) use self::{
     membership::{bootstrap, recover},
     transport::{link, message, peer_server},
 };
@@ -56,6 +56,3 @@ pub(crate) use self::{
         survivor::FormerMember,
     },
 };
-
-// The names of earlier releases.
-pub use self::{bootstrap as form, peer_server as members};

@@ -8,7 +8,10 @@
 
 use std::{collections::VecDeque, sync::Arc, task::Waker, time::Duration};
 
-use emberkeep_storage::{Agree, Lsn, Result, unconfirmed};
+use emberkeep_storage::{
+    Lsn, Result,
+    internal::{Agree, unconfirmed},
+};
 use tokio::{
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     time::Instant,

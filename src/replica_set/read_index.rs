@@ -14,12 +14,12 @@ use crate::node::replication::read_index::CATCH_UP_MAX;
 
 /// Asks the primary for its commit position whenever reads wait.
 pub(super) async fn serve(handlers: Arc<PeerHandlers>) {
-    handlers.node.replication().read_index.serve(|| ask(&handlers)).await;
+    handlers.node.log().replication().read_index.serve(|| ask(&handlers)).await;
 }
 
 async fn ask(handlers: &PeerHandlers) -> Option<Lsn> {
     let Role::Follower { leader: Some((id, leader)) } = handlers.consensus.roles().now() else { return None };
-    let own = handlers.node.stats().appended.0.to_le_bytes().to_vec();
+    let own = handlers.node.storage().stats().appended.0.to_le_bytes().to_vec();
     handlers
         .links
         .call((id, &leader), Lane::Reads, READ_INDEX, own, CATCH_UP_MAX)

@@ -12,12 +12,14 @@ use super::{
     timing::{SETTINGS_ARRIVAL_MAX, SETTINGS_CHANGE_MAX, tick},
     transport::{kinds::CHANGE, links::Lane},
 };
-use crate::node::{
-    ChangeSet, Changed, Status,
-    access::Caller,
+use crate::{
     error::{Code, Error, Result},
-    run_blocking,
-    set_settings::{NO_LIMIT, Stored, Values, is_nearly},
+    node::{
+        ChangeSet, Changed, Status,
+        access::Caller,
+        run_blocking,
+        set_settings::{NO_LIMIT, Stored, Values, is_nearly},
+    },
 };
 
 /// The answer of the primary to a change.
@@ -59,7 +61,7 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
             let apply = move || {
                 node.live().apply_settings()?;
                 // The limit may have been lowered while this member could not evict.
-                let max = node.stats().max_bytes.filter(|_| is_primary);
+                let max = node.storage().stats().max_bytes.filter(|_| is_primary);
                 max.map_or(Ok(()), |max| node.engine().set_max_bytes(max).map_err(Error::from_engine))
             };
             if let Err(error) = run_blocking(apply).await {
@@ -76,7 +78,7 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
                 Some(flags) => stored.follow(flags),
                 None => stored.follow_some(&handlers.known_flags()),
             };
-            match node.live().store_settings(follow).map(|barrier| node.request(barrier)) {
+            match node.live().store_settings(follow).map(|barrier| node.log().request(barrier)) {
                 Ok(()) => decided = facts,
                 Err(_) => seen = None,
             }
@@ -123,7 +125,7 @@ impl PeerHandlers {
             return Err(Error::new(Code::Behind, "the primary has changed, and nothing was done: try again"));
         }
         by.iter().try_for_each(|caller| node.access().check_caller(caller))?;
-        node.wait_for(node.live().store_settings(|stored| stored.change(change, flags))?).await?;
+        node.log().wait_for(node.live().store_settings(|stored| stored.change(change, flags))?).await?;
         let lsn = node.engine().config_lsn().0;
         match run_blocking(move || node.live().apply_settings()).await {
             Err(error) if error.code() == Code::CacheFull => {
@@ -136,7 +138,7 @@ impl PeerHandlers {
 
     async fn ask_to_change(&self, change: Requested) -> Result<Outcome> {
         let (Role::Follower { leader: Some((id, leader)) }, Some(_)) =
-            (self.consensus.roles().now(), self.node.upstream())
+            (self.consensus.roles().now(), self.node.log().upstream())
         else {
             return Err(Error::new(
                 Code::Behind,
@@ -171,7 +173,7 @@ impl PeerHandlers {
             .iter()
             .map(|(name, report)| (name, reported(report.flags.clone(), &own)))
             .find(|(_, flags)| !is_alike(flags));
-        let allows_one = self.node.replication().leader_lease().allows_one();
+        let allows_one = self.node.log().replication().leader_lease().allows_one();
         if let (None, Some((name, _))) =
             (&differs, reports.iter().find(|(_, report)| report.allows_one != allows_one))
         {
@@ -214,7 +216,7 @@ impl ChangeSet for PeerHandlers {
         let requested = Requested { change, by };
         Box::pin(async move {
             self.wait_for_leader().await;
-            self.node.wait_for_election().await;
+            self.node.log().wait_for_election().await;
             let Outcome::Stored(lsn, excess) = match self.is_primary() {
                 true => self.store_change(requested).await?,
                 false => self.ask_to_change(requested).await?,
@@ -222,7 +224,7 @@ impl ChangeSet for PeerHandlers {
             let node = self.node.clone();
             if node.engine().config_lsn() < Lsn(lsn) {
                 // The set has the change in any case, and this member applies it when it arrives.
-                node.wait_for_seq(lsn, SETTINGS_ARRIVAL_MAX).await.ok();
+                node.log().wait_for_seq(lsn, SETTINGS_ARRIVAL_MAX).await.ok();
             }
             run_blocking(move || node.live().apply_settings()).await?;
             excess.map_or(Ok(()), |why| Err(Error::new(Code::CacheFull, why)))

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::{Error, ErrorKind, Lsn, UnixMillis};
 use tokio::{sync::watch, time::Instant};
 
@@ -25,7 +25,7 @@ use super::{
     timing::{ABANDON_REPLIES_AFTER, COPY_STALLED_AFTER, ENGINE_POLL, STEP_DOWN_POLL, tick},
 };
 use crate::{
-    node::{self, Node, replication::Order, role::Member, run_blocking},
+    node::{Node, replication::Order, role::Member, run_blocking},
     sync::Mutex,
 };
 
@@ -83,7 +83,7 @@ impl EngineData {
 
     /// The state of the disk under the engine's log. While the ledger `takes_entries`, a group that waits for room blocks no commit.
     pub(super) fn disk(&self, takes_entries: bool) -> Disk {
-        let stats = self.node.stats();
+        let stats = self.node.storage().stats();
         let is_blocked = self.proposer.leads().is_some()
             && (stats.durable < self.proposer.last_agreed()
                 || self.lacks_room.load(Ordering::Relaxed)
@@ -159,17 +159,17 @@ impl EngineData {
 
     /// Makes the LSNs of all later writes greater than `lsn`, which is of another data set; `term` and `base` as for
     /// [`lead`](Self::lead).
-    pub(super) async fn number_above(&self, term: u64, base: u64, lsn: Lsn) -> node::error::Result<()> {
+    pub(super) async fn number_above(&self, term: u64, base: u64, lsn: Lsn) -> crate::error::Result<()> {
         let node = &self.node;
-        if node.stats().appended > lsn {
+        if node.storage().stats().appended > lsn {
             return Ok(());
         }
         let base = base.max(node.topology().term_base()).max((lsn.term() + 1).saturating_sub(term));
         // A majority has the base on disk before an LSN of that term is used, so no later primary uses the same term.
-        node.wait_for(node.topology().raise_term_base(base)?).await?;
+        node.log().wait_for(node.topology().raise_term_base(base)?).await?;
         let engine = node.engine().clone();
-        let above = move || engine.number_above(lsn, base + term).map_err(node::error::Error::from_engine);
-        run_blocking(above).await?.await.map(drop).map_err(node::error::Error::from_commit)
+        let above = move || engine.number_above(lsn, base + term).map_err(crate::error::Error::from_engine);
+        run_blocking(above).await?.await.map(drop).map_err(crate::error::Error::from_commit)
     }
 
     /// The term of Raft in which the engine leads.
@@ -264,7 +264,7 @@ impl Data for EngineData {
             self.applying
                 .write(frames.len(), &self.is_stopping, follow)
                 .map_err(|error| error.to_string())?;
-            self.node.replication().applied(Lsn(run[run.len() - 1].last));
+            self.node.log().replication().applied(Lsn(run[run.len() - 1].last));
         }
         Ok(())
     }
@@ -274,7 +274,7 @@ impl Data for EngineData {
     }
 
     fn quorum_waits(&self) -> watch::Receiver<usize> {
-        self.node.replication().leader_lease().quorum_waits()
+        self.node.log().replication().leader_lease().quorum_waits()
     }
 
     fn time(&self) -> Time {
@@ -304,12 +304,12 @@ impl Data for EngineData {
     }
 
     fn last(&self) -> u64 {
-        self.node.stats().durable.0
+        self.node.storage().stats().durable.0
     }
 
     fn sync(&self) -> Result<u64, String> {
         // The engine of a leader writes a group only after it is committed, so it may still be writing.
-        while self.node.stats().durable < self.proposer.last_agreed() {
+        while self.node.storage().stats().durable < self.proposer.last_agreed() {
             self.node.engine().sync_log().map_err(|error| error.to_string())?;
             thread::sleep(ENGINE_POLL);
         }
@@ -321,7 +321,7 @@ impl Data for EngineData {
         if self.reaches(upto)? {
             return Ok(());
         }
-        let (replication, primary): (_, Address) = (self.node.replication(), from.http.parse()?);
+        let (replication, primary): (_, Address) = (self.node.log().replication(), from.http.parse()?);
         tracing::info!("this member is far behind, and copies the data of {primary}");
         self.is_copying.store(true, Ordering::Relaxed);
         replication.set_live(false);
@@ -338,14 +338,16 @@ impl EngineData {
     /// Copies beyond `upto`, until this member follows the live log. The leader keeps few entries, so a member that stopped earlier
     /// would need another copy, and fall further behind between the two.
     fn wait_for_copy(&self, primary: &Address, upto: u64) -> Result<(), String> {
-        let progress = || (self.last(), self.node.replication().received());
+        let progress = || (self.last(), self.node.log().replication().received());
         let (mut seen, mut seen_at) = (progress(), self.node.storage().monotonic());
         loop {
             if progress() != seen {
                 (seen, seen_at) = (progress(), self.node.storage().monotonic());
             }
-            let silence = self.node.uptime_since(seen_at);
-            if self.reaches(upto)? && (self.node.replication().is_live() || silence > SOURCE_SILENCE_MAX) {
+            let silence = self.node.storage().uptime_since(seen_at);
+            if self.reaches(upto)?
+                && (self.node.log().replication().is_live() || silence > SOURCE_SILENCE_MAX)
+            {
                 return Ok(());
             }
             if silence > COPY_STALLED_AFTER || self.is_stopping.load(Ordering::Relaxed) {

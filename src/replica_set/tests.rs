@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::{Address, Connection, PeerKey};
+use emberkeep_client::internal::{Address, Connection, PeerKey};
 use tokio::{
     io::{AsyncRead, ReadBuf},
     task::JoinSet,
@@ -31,7 +31,6 @@ use super::transport::{
     peer_server::{Answer, Answering, Members, Respond},
 };
 use crate::{
-    config::HttpSettings,
     http,
     net::{
         budget::Budget,
@@ -39,6 +38,7 @@ use crate::{
         tls::{Files, Tls},
     },
     node::Node,
+    settings::HttpSettings,
 };
 
 /// Longer than anything here takes on a slow machine.
@@ -95,7 +95,7 @@ impl Server {
         let members = member.map(|member| Arc::new(Members::start(member).unwrap()));
         let (node, requests) = (Arc::new(Node::simulated()), Arc::new(Budget::new(1 << 20)));
         // Without a peer key, a node accepts links only if it asks no client for a key.
-        node.protect(Some(ADMIN_KEY), key.is_none());
+        node.access().protect(Some(ADMIN_KEY), key.is_none());
         let settings = HttpSettings { threads: 1, ..HttpSettings::default() };
         let listener = TcpListener::bind(at).unwrap();
         let port = http::serve(

@@ -233,31 +233,31 @@ pub(crate) struct Timing {
 
 impl Timing {
     /// The range of `--election-timeout`.
-    pub const ELECTION_MIN: Duration = Duration::from_millis(500);
-    pub const ELECTION_MAX: Duration = Duration::from_secs(60);
+    pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(500);
+    pub(crate) const ELECTION_MAX: Duration = Duration::from_secs(60);
 
     /// A follower waits a random part of this in addition, so that two rarely campaign together.
-    pub fn jitter(self) -> Duration {
+    pub(crate) fn jitter(self) -> Duration {
         self.election / 3
     }
 
     /// By this time every follower of a silent leader has campaigned.
-    pub fn silence(self) -> Duration {
+    pub(crate) fn silence(self) -> Duration {
         self.election + self.jitter()
     }
 
     /// The lead returns to a member of the primary zone that has been healthy for this time: a minute by default.
-    pub fn probation(self) -> Duration {
+    pub(crate) fn probation(self) -> Duration {
         40 * self.election
     }
 
     /// A member gets its vote only if it stores an entry within this time after the quorum. It allows for the longest round trip.
-    pub fn voter_lag(self) -> Duration {
+    pub(crate) fn voter_lag(self) -> Duration {
         self.election / 2
     }
 
     /// What has made no progress for this time is stuck.
-    pub fn patience(self) -> Duration {
+    pub(crate) fn patience(self) -> Duration {
         2 * self.election
     }
 }

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::future::join_all;
 use tokio::{sync::MutexGuard, time::timeout};
 
@@ -17,10 +17,12 @@ use super::{
         links::Lane,
     },
 };
-use crate::node::{
+use crate::{
     error::{Error, Result},
-    role::Member,
-    upgrade::{FORMAT_MAX, UpgradeSet, Upgraded, refuse_upgrade, too_new},
+    node::{
+        role::Member,
+        upgrade::{FORMAT_MAX, UpgradeSet, Upgraded, refuse_upgrade, too_new},
+    },
 };
 
 /// Marks this member when another one is marked: it is new, or has missed the request.
@@ -80,7 +82,7 @@ impl PeerHandlers {
         if self.consensus.others().is_empty() && !is_recovered {
             for member in invited.values() {
                 let address = member.http.parse().map_err(Error::invalid)?;
-                let asked = self.links.network.format_max(&address, &self.node.names().http);
+                let asked = self.links.network.format_max(&address, &self.node.log().names().http);
                 if let Ok(Ok(format_max)) = timeout(HELLO_DEADLINE, asked).await {
                     self.check_reads(&address, format_max)?;
                 }

@@ -42,7 +42,7 @@ struct Round {
 }
 
 impl Copying {
-    pub fn begin(node: &Node) -> Copying {
+    pub(super) fn begin(node: &Node) -> Copying {
         Copying {
             progress: node
                 .monitor()
@@ -60,37 +60,37 @@ impl Copying {
     }
 
     /// Whether the last attempt has failed, and nothing has advanced since.
-    pub fn has_failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         self.has_failed
     }
 
-    pub fn lacks_room(&self) -> bool {
+    pub(super) fn lacks_room(&self) -> bool {
         self.lacks_room
     }
 
     /// Notes work that stores no bytes: a part of a long frame has arrived, or a block was loaded.
-    pub fn step(&self) {
+    pub(super) fn step(&self) {
         if !self.lacks_room {
             self.progress.advance();
         }
     }
 
     /// Notes that the source still prepares its snapshot. An earlier release reports no `steps`, and is trusted.
-    pub fn waited_for_snapshot(&mut self, steps: Option<u64>) {
+    pub(super) fn waited_for_snapshot(&mut self, steps: Option<u64>) {
         let has_advanced = std::mem::replace(&mut self.snapshot_steps, steps) != steps || steps.is_none();
         if has_advanced && !self.lacks_room && self.snapshot_failures < SNAPSHOT_FAILURES_MAX {
             self.resume();
         }
     }
 
-    pub fn stored_snapshot(&mut self, done: u64, total: u64) {
+    pub(super) fn stored_snapshot(&mut self, done: u64, total: u64) {
         (self.snapshot_bytes, self.log_bytes, self.snapshot_failures) = (done, 0, 0);
         (self.round, self.last_round) = (None, None);
         self.progress.set_bytes(done, Some(total - done));
         self.resume();
     }
 
-    pub fn stored_log(&mut self, bytes: u64) {
+    pub(super) fn stored_log(&mut self, bytes: u64) {
         self.log_bytes += bytes;
         if self.round.is_none() {
             self.progress.set_bytes(self.snapshot_bytes + self.log_bytes, None);
@@ -107,7 +107,7 @@ impl Copying {
     }
 
     /// Notes a failed request. A lack of room stays the reported cause, because it needs the operator.
-    pub fn failed(&mut self, why: &str, is_for_snapshot: bool) {
+    pub(super) fn failed(&mut self, why: &str, is_for_snapshot: bool) {
         self.snapshot_failures += u32::from(is_for_snapshot);
         (self.has_failed, self.round, self.last_round) = (true, None, None);
         if !self.lacks_room {
@@ -115,7 +115,7 @@ impl Copying {
         }
     }
 
-    pub fn found_no_room(&mut self, why: &str) {
+    pub(super) fn found_no_room(&mut self, why: &str) {
         (self.has_failed, self.lacks_room) = (true, true);
         let remedy = "The node keeps its old data. Free or add space on its disk, or, if other nodes have all data, restart it \
                       with an empty directory";
@@ -123,7 +123,7 @@ impl Copying {
     }
 
     /// Notes the last frame of the source, and that of this node. Returns whether this node follows the live log.
-    pub fn announced(&mut self, last: Lsn, own: Lsn) -> bool {
+    pub(super) fn announced(&mut self, last: Lsn, own: Lsn) -> bool {
         let left = self.round.as_ref().and_then(|round| round.bytes_left(last, (own, self.log_bytes)));
         self.progress.set_bytes(self.snapshot_bytes + self.log_bytes, left);
         let took = self.round.as_ref().map(|round| round.begun.elapsed());

@@ -8,10 +8,11 @@ mod startup;
 
 use std::time::Duration;
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+pub(crate) use self::search::History;
 pub(crate) use self::{
     cluster_map::successor_in_maps,
     search::LaterNode,
@@ -21,7 +22,6 @@ pub(super) use self::{
     cluster_map::{check_map, detach_if_replaced},
     search::watch_replicas,
 };
-pub use self::{search::History, startup::find_successor};
 use super::{
     follower::Refusal,
     peer::{
@@ -29,7 +29,7 @@ use super::{
         Peer,
     },
 };
-pub use crate::node::role::is_same;
+pub(crate) use crate::node::role::is_same;
 use crate::{node::Node, placement::FIRST};
 
 /// Pause between two calls of a promoted node to its old primary or its siblings.
@@ -37,11 +37,11 @@ pub(super) const AGAIN: Duration = Duration::from_secs(1);
 /// The progress of a primary while [`Search::may_miss_promotion`].
 pub(crate) const ASKS_REPLICAS: &str = "checks whether a read replica was promoted";
 /// The progress of a replica that waits for its primary. It has no data that could be newer.
-pub const WAITS_FOR_PRIMARY: &str = "waits for its primary";
+pub(crate) const WAITS_FOR_PRIMARY: &str = "waits for its primary";
 
 /// Informs the old primary that this node is its successor. Retries until that one steps down: it may come back much later, and
 /// accept writes. The other sources of this node are informed too, because they can take writes without it.
-pub async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
+pub(crate) async fn tell_old_primary(node: &Node, left: &Address, key: Option<PeerKey>) {
     let others = join_all(node.topology().sources_beside(left).map(|source| tell(node, source, key.clone())));
     // Until all of them know, a restart must inform them again.
     let (has_confirmed, _) = tokio::join!(tell(node, left.clone(), key.clone()), others);
@@ -57,8 +57,8 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
     let mut told = String::new();
     let own_run = node.topology().last_run();
     loop {
-        let term = node.stats().appended.term();
-        let status = peer.status_as_successor(node.names(), data_set.id, term).await;
+        let term = node.storage().stats().appended.term();
+        let status = peer.status_as_successor(node.log().names(), data_set.id, term).await;
         let is_idle_member = status.as_ref().is_ok_and(|its| !its.members.is_empty() && !its.has_writer());
         let answer = match status {
             // That node follows this one, or is this one: it may have moved to the address of its old primary.
@@ -68,7 +68,7 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
                 Err(rejection)
             }
             Err(silence) => Err(silence),
-            Ok(_) => peer.succeed(node.names(), data_set, term).await,
+            Ok(_) => peer.succeed(node.log().names(), data_set, term).await,
         };
         let refused = match answer {
             Ok(()) => {
@@ -97,5 +97,6 @@ async fn tell(node: &Node, left: Address, key: Option<PeerKey>) -> bool {
 }
 
 fn is_refused_by_first_set(node: &Node) -> bool {
-    node.topology().is_refused() && node.placement().is_some_and(|placement| placement.own != FIRST)
+    node.topology().is_refused()
+        && node.topology().placement().is_some_and(|placement| placement.own != FIRST)
 }

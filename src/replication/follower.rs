@@ -17,10 +17,13 @@ mod copy;
 
 use std::time::Duration;
 
-use emberkeep_storage::{DataSet, Engine, Error, ErrorKind, Lsn, Position, SnapshotCopy, UnixMillis};
+use emberkeep_storage::{
+    Engine, Error, ErrorKind, Lsn, UnixMillis,
+    internal::{DataSet, Position, SnapshotCopy},
+};
 
 use super::record::Record;
-pub use super::{
+pub(crate) use super::{
     limits::Limits,
     status::{Status, last_in_common},
 };
@@ -41,7 +44,7 @@ const ROOM_CHECKS_MAX: u32 = 60;
 
 /// A request to the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Request {
+pub(crate) enum Request {
     /// Its [`Status`].
     Status,
     /// Frames after this position, until the connection ends.
@@ -54,7 +57,7 @@ pub enum Request {
 
 /// The next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub(crate) enum Next {
     /// Ask the primary.
     Ask(Request),
     /// Wait, then call [`Follower::what_next`] again.
@@ -78,7 +81,7 @@ pub enum Refusal {
 
 /// Decides for a replica.
 #[derive(Debug)]
-pub struct Follower {
+pub(crate) struct Follower {
     engine: Engine,
     step: Phase,
     /// Failures in a row.
@@ -110,7 +113,7 @@ enum Phase {
 
 /// What a record means for the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
+pub(crate) enum Taken {
     /// Frames were applied. The LSN and the byte count are to be confirmed to the primary.
     Frames(Lsn, u64),
     /// This node has all data that the sender had. The data of the sender was this old.
@@ -123,7 +126,7 @@ pub enum Taken {
 
 impl Follower {
     /// For a replica.
-    pub fn new(engine: Engine) -> Follower {
+    pub(crate) fn new(engine: Engine) -> Follower {
         Follower {
             engine,
             step: Phase::Meet,
@@ -140,7 +143,7 @@ impl Follower {
     }
 
     /// The state of the connection, for status reports.
-    pub fn link(&self) -> &Link {
+    pub(crate) fn link(&self) -> &Link {
         &self.link
     }
 
@@ -149,13 +152,8 @@ impl Follower {
         self.no_room.as_deref()
     }
 
-    /// The next step to take.
-    pub fn what_next(&mut self) -> Next {
-        self.what_next_with(&|| {})
-    }
-
     /// The next step to take. A complete copy is loaded first, which calls `on_step` often.
-    pub(super) fn what_next_with(&mut self, on_step: &(dyn Fn() + Sync)) -> Next {
+    pub(super) fn what_next(&mut self, on_step: &(dyn Fn() + Sync)) -> Next {
         self.no_room = None;
         let position = self.engine.position().wait();
         match &self.step {
@@ -188,7 +186,7 @@ impl Follower {
     }
 
     /// How long to wait after a failure before [`what_next`](Self::what_next) is asked again.
-    pub fn pause(&self) -> Duration {
+    pub(crate) fn pause(&self) -> Duration {
         match &self.link {
             Link::Refused(_) | Link::OtherData(_) => PAUSE_MAX,
             _ => PAUSE_MIN.saturating_mul(1 << self.failures.clamp(1, 16).saturating_sub(1)).min(PAUSE_MAX),
@@ -199,7 +197,7 @@ impl Follower {
     ///
     /// # Errors
     /// Why this node cannot follow it.
-    pub fn met(&mut self, status: &Status, limits: Limits) -> Result<(), Refusal> {
+    pub(crate) fn met(&mut self, status: &Status, limits: Limits) -> Result<(), Refusal> {
         let own = self.engine.data_set();
         let refusal = match (status.data_set(), own) {
             (Err(what), _) => Some(what),
@@ -254,7 +252,7 @@ impl Follower {
     ///
     /// # Errors
     /// Why the connection must be closed. Frames that were applied before stay.
-    pub fn take(&mut self, record: Record<'_>) -> Result<Taken, String> {
+    pub(crate) fn take(&mut self, record: Record<'_>) -> Result<Taken, String> {
         match record {
             _ if self.has_copied_log() => Err("the copy is complete, and is loaded next".to_owned()),
             Record::Frames(frames) if self.copy().is_some() => self.take_for_copy(frames),
@@ -308,7 +306,7 @@ impl Follower {
     }
 
     /// Handles a refusal of the primary.
-    pub fn refused(&mut self, refusal: Refusal) {
+    pub(crate) fn refused(&mut self, refusal: Refusal) {
         match refusal {
             Refusal::TooOld => {
                 self.step = Phase::Describe;
@@ -342,7 +340,7 @@ impl Follower {
     }
 
     /// Handles a connection that has failed or ended.
-    pub fn lost(&mut self, why: &str) {
+    pub(crate) fn lost(&mut self, why: &str) {
         self.failures += 1;
         if !matches!(self.step, Phase::Copy(_) | Phase::Stopped) {
             self.step = Phase::Meet;

@@ -53,7 +53,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    pub fn begin(source: Peer, terms: Terms) -> Lease {
+    pub(crate) fn begin(source: Peer, terms: Terms) -> Lease {
         let ((alive, dropped), (running, ended)) = (mpsc::channel(), mpsc::channel());
         let shared = Arc::new(Mutex::new(Shared { terms, snapshot_steps: None }));
         let lease = Lease { shared: shared.clone(), alive, ended };
@@ -70,17 +70,17 @@ impl Lease {
     }
 
     /// Changes the terms of the next renewal.
-    pub fn change(&self, change: impl FnOnce(&mut Terms)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Terms)) {
         change(&mut self.shared.lock().terms);
     }
 
     /// A number that grows while the source prepares a snapshot. `None` if it has not reported one.
-    pub fn snapshot_steps(&self) -> Option<u64> {
+    pub(crate) fn snapshot_steps(&self) -> Option<u64> {
         self.shared.lock().snapshot_steps
     }
 
     /// Ends the lease, and blocks briefly until the source knows.
-    pub fn end(self) {
+    pub(crate) fn end(self) {
         drop(self.alive);
         self.ended.recv_timeout(END_WAIT).ok();
     }
@@ -88,7 +88,7 @@ impl Lease {
 
 fn renew_until(dropped: &mpsc::Receiver<()>, source: &Peer, shared: &Mutex<Shared>) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (id, mut has_ended) = (emberkeep_client::peer::nonce(), false);
+    let (id, mut has_ended) = (emberkeep_client::internal::peer::nonce(), false);
     loop {
         let terms = Terms { has_ended, ..shared.lock().terms };
         match runtime.block_on(renew(source, &id, terms)) {

@@ -32,9 +32,9 @@ pub struct Limits {
 
 /// The limit to which the source of this node's log yields. A member reports its own to its set instead.
 pub(super) fn announced(node: &Node) -> u64 {
-    match node.is_member() {
+    match node.log().is_member() {
         true => NO_LIMIT,
-        false => node.live().own_limits().limit().min(node.replication().lowest_replica_limit()),
+        false => node.live().own_limits().limit().min(node.log().replication().lowest_replica_limit()),
     }
 }
 
@@ -58,7 +58,7 @@ impl Limits {
             max_memory: Some(flags.limit()).filter(|max| *max != NO_LIMIT),
             max_items: flags.max_items.filter(|max| *max != NO_LIMIT),
             is_derived: flags.max_bytes.is_none(),
-            ..Limits::of(node.settings())
+            ..Limits::of(node.storage().settings())
         }
     }
 
@@ -70,7 +70,7 @@ impl Limits {
                 let stored = node.live().stored_settings().max_bytes;
                 Limits { overridden: stored.filter(|it| it.value != it.flag).map(|it| it.flag), ..limits }
             }
-            None => Limits { max_memory: Some(node.stats().bytes), is_derived: true, ..limits },
+            None => Limits { max_memory: Some(node.storage().stats().bytes), is_derived: true, ..limits },
         }
     }
 

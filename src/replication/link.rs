@@ -5,8 +5,8 @@
 
 use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Lsn, SnapshotCopy};
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::{Lsn, internal::SnapshotCopy};
 use futures_util::{FutureExt, future::join3};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -31,12 +31,14 @@ use super::{
     status::Status,
     witness,
 };
-use crate::node::{
-    Node,
+use crate::{
     error::{Error, Result},
-    replication::{HandOver, Link, NOT_TRIED, Order, TakeOverAnswer},
-    role::sources::Sources,
-    upgrade::UPGRADE_PATH,
+    node::{
+        Node,
+        replication::{HandOver, Link, NOT_TRIED, Order, TakeOverAnswer},
+        role::sources::Sources,
+        upgrade::UPGRADE_PATH,
+    },
 };
 
 /// The primary sends something every 100 ms.
@@ -60,7 +62,7 @@ const NEXT_ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// `Io` if the system refuses a thread.
-pub fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
+pub(crate) fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = move || node.clone().run_thread(|| runtime.block_on(run(&node, key.as_ref()).boxed_local()));
     std::thread::Builder::new().name("replica".to_owned()).spawn(run).map(drop)
@@ -71,7 +73,7 @@ pub fn start(node: Arc<Node>, key: Option<PeerKey>) -> io::Result<()> {
 ///
 /// # Errors
 /// If a node refuses, for example because it does not know this one.
-pub async fn first_contact(
+pub(crate) async fn first_contact(
     primaries: &[Address],
     key: Option<&PeerKey>,
     waiting: impl Fn(&str),
@@ -94,7 +96,7 @@ pub async fn first_contact(
 }
 
 async fn run(node: &Node, key: Option<&PeerKey>) {
-    let (mut orders, mut copying) = (node.replication().orders(), None);
+    let (mut orders, mut copying) = (node.log().replication().orders(), None);
     loop {
         let order = orders.borrow_and_update().clone();
         match &order {
@@ -178,14 +180,14 @@ impl<'a> Connection<'a> {
     /// The next step of the follower. Begins to report a copy if this is one.
     fn what_next(&mut self) -> Next {
         let (node, copying) = (self.node, &self.copying);
-        let next = self.follower.what_next_with(&|| {
-            node.replication().note_received();
+        let next = self.follower.what_next(&|| {
+            node.log().replication().note_received();
             copying.iter().for_each(Copying::step);
         });
         let is_copy = match next {
             Next::Ask(Request::Snapshot(_)) => true,
             Next::Ask(Request::Log(after)) if after.lsn == Lsn::ZERO => true,
-            _ => node.is_member(),
+            _ => node.log().is_member(),
         };
         if is_copy {
             self.copying.get_or_insert_with(|| Copying::begin(node));
@@ -202,7 +204,7 @@ impl<'a> Connection<'a> {
             return;
         }
         let snapshot = self.follower.copy().map(SnapshotCopy::begin);
-        let after = snapshot.unwrap_or_else(|| self.node.stats().durable);
+        let after = snapshot.unwrap_or_else(|| self.node.storage().stats().durable);
         let terms = Terms { after, snapshot, ..Terms::default() };
         let begin = || Lease::begin(Peer::new(self.primary.clone(), self.key.clone()), terms);
         self.lease.get_or_insert_with(begin).change(|old| *old = terms);
@@ -213,7 +215,7 @@ impl<'a> Connection<'a> {
         match (&mut self.copying, self.follower.no_room(), self.follower.link()) {
             (Some(copying), Some(why), _) => {
                 // The source answers, so a member gains nothing from a new attempt.
-                self.node.replication().note_received();
+                self.node.log().replication().note_received();
                 copying.found_no_room(why);
             }
             (Some(copying), _, Link::Refused(why) | Link::OtherData(why)) => copying.failed(why, false),
@@ -277,7 +279,7 @@ impl<'a> Connection<'a> {
             self.report();
             if self.takes_over() && !can_hand_over {
                 let answer = rivals::judge(self.node, &self.peer, self.key.as_ref(), outcome).await;
-                self.node.replication().released(answer);
+                self.node.log().replication().released(answer);
                 // After a refusal, the next promotion has all its retries.
                 connections_lost = 0;
             }
@@ -293,7 +295,7 @@ impl<'a> Connection<'a> {
 
     /// A replica of a replica set may follow any member, so it survives the failure of the one that it follows.
     fn try_another_member(&self) {
-        if self.takes_over() || self.node.is_member() {
+        if self.takes_over() || self.node.log().is_member() {
             return;
         }
         if let Some(next) = sources::next_member(self.node, &self.primary) {
@@ -306,7 +308,7 @@ impl<'a> Connection<'a> {
 
     fn report(&self) {
         let link = self.follower.link().clone();
-        self.node.replication().report(&self.primary, |upstream| {
+        self.node.log().replication().report(&self.primary, |upstream| {
             if upstream.link != link && !matches!(link, Link::Copying(..)) {
                 match &link {
                     Link::Refused(why) | Link::OtherData(why) => {
@@ -328,7 +330,7 @@ impl<'a> Connection<'a> {
             Request::Status => {
                 let status = self.peer.status().await;
                 if status.is_err() {
-                    self.node.replication().report(&self.primary, |upstream| upstream.follows = None);
+                    self.node.log().replication().report(&self.primary, |upstream| upstream.follows = None);
                 }
                 let status = status?;
                 // Its own log would make this replica appear current.
@@ -354,7 +356,7 @@ impl<'a> Connection<'a> {
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
                 Poll::Ready(description) => self.follower.described(description.as_deref()),
                 Poll::Pending => {
-                    self.node.replication().note_received();
+                    self.node.log().replication().note_received();
                     if let Some(copying) = &mut self.copying {
                         copying.waited_for_snapshot(self.lease.as_ref().and_then(Lease::snapshot_steps));
                     }
@@ -366,8 +368,11 @@ impl<'a> Connection<'a> {
             }
             Request::Log(after) => {
                 // The primary would count a named replica as having everything up to that position.
-                let replica =
-                    self.follower.copy().is_none().then(|| (self.node.names(), limits::announced(self.node)));
+                let replica = self
+                    .follower
+                    .copy()
+                    .is_none()
+                    .then(|| (self.node.log().names(), limits::announced(self.node)));
                 let records = self.peer.log(after, replica).await?;
                 self.stream(records).await?;
             }
@@ -392,7 +397,7 @@ impl<'a> Connection<'a> {
             };
             let part = part.map_err(|e| Lost(format!("the file is not whole: {e}")))?;
             is_empty = false;
-            self.node.replication().note_received();
+            self.node.log().replication().note_received();
             if let Ok(bytes) = part.into_data()
                 && !self.follower.received(&bytes)
             {
@@ -419,7 +424,7 @@ impl<'a> Connection<'a> {
                 return Ok(());
             }
             if self.takes_over() {
-                let last = self.node.stats().appended;
+                let last = self.node.storage().stats().appended;
                 match hand_over {
                     None => Record::TakeOver.encode(&mut out),
                     Some((at, before)) if before == last && at.elapsed() > HAND_OVER_MAX => {
@@ -442,7 +447,7 @@ impl<'a> Connection<'a> {
                     Err(_) => return Err(Lost("the primary has sent nothing for some seconds".to_owned())),
                     Ok(Err(e)) => return Err(Lost(e.to_string())),
                     Ok(Ok(0)) => return Err(Lost("the primary has closed the connection".to_owned())),
-                    Ok(Ok(_)) => self.node.replication().note_received(),
+                    Ok(Ok(_)) => self.node.log().replication().note_received(),
                 },
                 _ = self.orders.changed() => {
                     if !self.is_wanted() { return Ok(()) }
@@ -495,7 +500,7 @@ impl<'a> Connection<'a> {
     }
 
     fn take_one(&mut self, record: Record<'_>, out: &mut Vec<u8>) -> Result<(), NoReply> {
-        let replication = self.node.replication();
+        let replication = self.node.log().replication();
         let now = self.node.storage().monotonic();
         replication.report(&self.primary, |upstream| upstream.heard_at = Some(now));
         if matches!(record, Record::Frames(_)) && *self.follower.link() != Link::Following {
@@ -518,7 +523,7 @@ impl<'a> Connection<'a> {
         }
         self.note_progress(record);
         // This thread both appends and applies, so all appended frames are applied.
-        replication.applied(self.node.stats().appended);
+        replication.applied(self.node.storage().stats().appended);
         self.report();
         Ok(())
     }
@@ -529,10 +534,10 @@ impl<'a> Connection<'a> {
         match record {
             Record::Frames(frames) => copying.stored_log(frames.len() as u64),
             Record::Position(last, ..) if self.follower.copy().is_none() => {
-                let is_live = copying.announced(last, self.node.stats().appended);
+                let is_live = copying.announced(last, self.node.storage().stats().appended);
                 if is_live {
-                    self.node.replication().set_live(true);
-                    self.copying.take_if(|_| !self.node.is_member());
+                    self.node.log().replication().set_live(true);
+                    self.copying.take_if(|_| !self.node.log().is_member());
                 }
             }
             _ => {}

@@ -22,18 +22,18 @@
 //! Not here: how frames are appended and applied (the engine), the routes (`http::peer::log`).
 
 mod copying;
-pub mod failover;
-pub mod follower;
+pub(crate) mod failover;
+pub(crate) mod follower;
 pub(crate) mod lease;
 pub(crate) mod limits;
-pub mod link;
+pub(crate) mod link;
 pub(crate) mod messages;
-pub mod peer;
-pub mod record;
+pub(crate) mod peer;
+pub(crate) mod record;
 mod rivals;
 #[cfg(test)]
 mod simulation;
-pub mod source;
+pub(crate) mod source;
 pub(crate) mod sources;
 pub(crate) mod status;
 pub(crate) mod witness;

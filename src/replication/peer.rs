@@ -2,19 +2,24 @@
 
 use std::{fmt, task::Poll, time::Duration};
 
-use emberkeep_client::{Address, Client, PeerKey, peer::SCHEME};
-use emberkeep_storage::{DataSet, Lsn, Position};
+use emberkeep_client::internal::{Address, Client, PeerKey, peer::SCHEME};
+use emberkeep_storage::{
+    Lsn,
+    internal::{DataSet, Position},
+};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
 use super::{follower::Refusal, record::PROTOCOL, status::Status};
-use crate::node::{
-    Node,
+use crate::{
     error::Code,
-    replication::{Names, show_id},
-    upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
+    node::{
+        Node,
+        replication::{Names, show_id},
+        upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
+    },
 };
 
 /// Timeout for the head of a reply, and again for its body.
@@ -29,7 +34,7 @@ const STATUS: &str = "/v1/log/status";
 type Outcome = Result<Response<Incoming>, emberkeep_client::Error>;
 
 /// A connection that carries records.
-pub type Records = TokioIo<hyper::upgrade::Upgraded>;
+pub(crate) type Records = TokioIo<hyper::upgrade::Upgraded>;
 
 /// Why a request has no usable reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +117,7 @@ impl Peer {
 
     async fn probe_as(&self, role: &str, own: &Node) -> Result<Status, NoReply> {
         let data_set = own.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default();
-        let (address, run_id) = (&own.names().http, own.run_id());
+        let (address, run_id) = (&own.log().names().http, own.run_id());
         self.probe_at(&format!("{STATUS}?{role}={address}&data_set={data_set}&run_id={run_id}")).await
     }
 

@@ -22,13 +22,13 @@
 
 use std::time::Duration;
 
-use emberkeep_storage::{Lsn, UnixMillis, limits::VALUE_LEN_MAX};
+use emberkeep_storage::{Lsn, UnixMillis, internal::limits::VALUE_LEN_MAX};
 
 /// The protocol in `Upgrade`.
 pub const PROTOCOL: &str = "emberkeep-log/1";
 
 /// Length of the part before the body.
-pub const HEAD_LEN: usize = 5;
+pub(crate) const HEAD_LEN: usize = 5;
 const FRAMES: u8 = 1;
 /// The longest value, and the rest of its frame.
 const BODY_LEN_MAX: usize = VALUE_LEN_MAX + (1 << 20);
@@ -92,7 +92,7 @@ fn head(kind: u8, len: usize) -> [u8; HEAD_LEN] {
 }
 
 /// The head of a record of frames, for a body that is sent without a copy.
-pub fn head_of_frames(len: usize) -> [u8; HEAD_LEN] {
+pub(crate) fn head_of_frames(len: usize) -> [u8; HEAD_LEN] {
     head(FRAMES, len)
 }
 

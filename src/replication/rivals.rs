@@ -2,8 +2,8 @@
 
 use std::future::pending;
 
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::Role;
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::internal::Role;
 use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{sleep, timeout};
 
@@ -35,7 +35,7 @@ pub(super) async fn judge(
     check_map(node, key).await;
     let (sources, listed) = (node.topology().sources(), third_nodes(node, followed.address()));
     // Every election raises the term, so no replica set has written data of term 0.
-    let was_pair = node.stats().appended.term() == 0 && listed.is_empty();
+    let was_pair = node.storage().stats().appended.term() == 0 && listed.is_empty();
     let why_unknown = match &sources {
         None if !was_pair => Some("has not reached its primary since its startup"),
         Some(Sources { has_unverified: true, .. }) => Some("could not verify another read replica"),
@@ -62,7 +62,7 @@ pub(super) async fn judge(
         Vec::from_iter(of_sources.into_iter().chain(of_siblings).chain(of_followed.and_then(Result::ok)));
     let objections = answers.iter().filter_map(|answer| answer.objection.clone()).chain(unknown);
     let is_overruled = |answer: &TakeOverAnswer| {
-        matches!(answer, TakeOverAnswer::Unsure(_)) && node.replication().is_forced()
+        matches!(answer, TakeOverAnswer::Unsure(_)) && node.log().replication().is_forced()
     };
     let rank = |answer: &TakeOverAnswer| match answer {
         TakeOverAnswer::Member(_) | TakeOverAnswer::OtherPrimary(_) => 0,
@@ -72,7 +72,7 @@ pub(super) async fn judge(
     };
     let verdict = objections.filter(|answer| !is_overruled(answer)).chain([TakeOverAnswer::Primary(outcome)]);
     let verdict = verdict.min_by_key(rank).expect("the outcome is an answer");
-    let follows_a_replica = node.upstream().is_some_and(|upstream| upstream.follows.is_some());
+    let follows_a_replica = node.log().upstream().is_some_and(|upstream| upstream.follows.is_some());
     if matches!(verdict, TakeOverAnswer::Primary(HandOver::NoAnswer)) && !follows_a_replica {
         announce(node, answers.into_iter().filter_map(|answer| answer.witness), key).await;
     }
@@ -83,9 +83,10 @@ pub(super) async fn judge(
 async fn announce(node: &Node, witnesses: impl Iterator<Item = Address>, key: Option<&PeerKey>) {
     let Ok(data_set) = node.engine().data_set() else { return };
     // The new term is at least this one.
-    let term = node.stats().appended.term() + 1;
-    let inform =
-        async |at| Peer::new(at, key.cloned()).status_as_successor(node.names(), data_set.id, term).await;
+    let term = node.storage().stats().appended.term() + 1;
+    let inform = async |at| {
+        Peer::new(at, key.cloned()).status_as_successor(node.log().names(), data_set.id, term).await
+    };
     join_all(witnesses.map(|at| timeout(ANSWERS_WITHIN, inform(at)))).await;
 }
 
@@ -103,7 +104,7 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> ! {
         pending::<!>().await;
     }
     loop {
-        let followers = node.replication().read_replicas();
+        let followers = node.log().replication().read_replicas();
         let others = Vec::from_iter(siblings.iter().filter(|at| !followers.contains(at)).cloned());
         for answer in ask_all(node, &others, Kind::Sibling, key).await {
             if let Some(TakeOverAnswer::OtherPrimary(rival)) = answer.objection {
@@ -118,7 +119,7 @@ pub(super) async fn watch_siblings(node: &Node, key: Option<&PeerKey>) -> ! {
 /// The node sends no notice, because an original that the cluster has gone back to would obey it.
 pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! {
     let replaced = node.topology().replaced_nodes().unwrap_or_default();
-    if replaced.is_empty() || node.placement().is_none() {
+    if replaced.is_empty() || node.topology().placement().is_none() {
         pending::<!>().await;
     }
     let check = async |at: &Address| {
@@ -132,7 +133,7 @@ pub(super) async fn watch_replaced_set(node: &Node, key: Option<&PeerKey>) -> ! 
     loop {
         // A fenced node takes no writes, and the other set may be the current one.
         if !node.topology().is_refused() {
-            let followers = node.replication().read_replicas();
+            let followers = node.log().replication().read_replicas();
             join_all(replaced.iter().filter(|at| !followers.contains(at)).map(check)).await;
         }
         sleep(AGAIN).await;
@@ -161,7 +162,7 @@ async fn ask_all(node: &Node, others: &[Address], kind: Kind, key: Option<&PeerK
 
 async fn ask(node: &Node, other: &Peer, kind: Kind) -> Answer {
     // A promoted node does not announce itself: as a sibling of an independent copy, it would block the failover of that copy.
-    let answer = match node.role() {
+    let answer = match node.log().role() {
         Role::Replica => other.probe_as_candidate(node).await,
         _ => other.probe().await,
     };

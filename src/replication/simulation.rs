@@ -21,16 +21,19 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Background, Clock, Components, Condition, Cursor, Engine, ErrorKind, Expiry, Fsync, Key, LogReader, Lsn,
-    Role, Settings, UnixMillis, Write,
-    inner::random::Random,
-    sim::{
-        around::{Around, wrap},
-        choice::Choice,
-        clock::SimClock,
-        disk::SimDisk,
+    Background, Clock, Components, Condition, Cursor, Engine, ErrorKind, Expiry, Fsync, Key, Lsn, Settings,
+    UnixMillis, Write,
+    internal::{
+        LogReader, Role,
+        random::Random,
+        sim::{
+            around::{Around, wrap},
+            choice::Choice,
+            clock::SimClock,
+            disk::SimDisk,
+        },
+        vfs::File,
     },
-    vfs::File,
 };
 
 use super::{
@@ -392,7 +395,7 @@ impl World {
         let piece = 1 + self.below(9000) as usize;
         let node = &mut self.nodes[at];
         let follower = node.follower.as_mut().expect("a replica");
-        match follower.what_next() {
+        match follower.what_next(&|| {}) {
             Next::Stop => node.paused_until = Duration::MAX,
             Next::Pause(pause) => node.paused_until = now + pause,
             Next::Ask(Request::Status) => {

@@ -10,8 +10,11 @@ mod retention;
 
 use std::{io, sync::Arc, time::Duration};
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Engine, Fsync, LogReader, Lsn, Position, Role, SnapshotSource};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{
+    Engine, Fsync, Lsn,
+    internal::{LogReader, Position, Role, SnapshotSource},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{OwnedSemaphorePermit, Semaphore, watch},
@@ -25,14 +28,14 @@ use super::{
     status::Status,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
         access::Pass,
-        error::{Code, Error, Result},
         operations::UNDO_AFTER,
         replication::{Advertised, Order, REMOVED},
         run_blocking,
-        upgrade::{FORMAT_MAX, too_new},
+        upgrade::too_new,
     },
     sync::Mutex,
 };
@@ -48,7 +51,7 @@ const REPLICAS_MAX: usize = 16;
 
 /// Answers other nodes that ask for the log or a snapshot of this one.
 #[derive(Debug)]
-pub struct Source {
+pub(crate) struct Source {
     node: Arc<Node>,
     retained: Mutex<retention::Retained>,
     preparing: for_backup::Preparing,
@@ -58,7 +61,7 @@ pub struct Source {
 
 /// The receiver of the log.
 #[derive(Debug)]
-pub struct Reader {
+pub(crate) struct Reader {
     /// The addresses of a replica; `None` for a tool.
     pub replica: Option<Advertised>,
     /// The memory limit of a read replica, to which a derived limit of this node yields.
@@ -69,7 +72,7 @@ pub struct Reader {
 
 impl Source {
     /// Answers for this node.
-    pub fn new(node: Arc<Node>) -> Source {
+    pub(crate) fn new(node: Arc<Node>) -> Source {
         Source {
             node,
             retained: Mutex::default(),
@@ -86,20 +89,27 @@ impl Source {
     ///
     /// # Errors
     /// `InvalidArgument` if it keeps no log; `WalWriteFailed`.
-    pub async fn status(&self) -> Result<Status> {
+    pub(crate) async fn status(&self) -> Result<Status> {
         let position = tokio::select! {
             position = self.engine().position() => position.map_err(Error::from_engine)?,
             // The quorum may need the very member that asks, because it has to copy the data.
-            () = tokio::time::sleep(COMMIT_WAIT), if self.node.is_member() => self.engine().agreed_position(),
+            () = tokio::time::sleep(COMMIT_WAIT), if self.node.log().is_member() => self.engine().agreed_position(),
         };
         let status = Status {
             // A replica that takes over will be the primary itself, so it names none.
-            primary: match &*self.node.replication().orders().borrow() {
+            primary: match &*self.node.log().replication().orders().borrow() {
                 Order::Follow(primary) => Some(primary.to_name()),
                 _ => None,
             },
-            resp: self.node.names().resp.clone(),
-            members: self.node.replica_set().members.values().map(|member| member.http.to_string()).collect(),
+            resp: self.node.log().names().resp.clone(),
+            members: self
+                .node
+                .log()
+                .replica_set()
+                .members
+                .values()
+                .map(|member| member.http.to_string())
+                .collect(),
             limits: Limits::to_hold(&self.node),
             ..Status::of(self.engine(), position).map_err(Error::from_engine)?
         };
@@ -116,7 +126,7 @@ impl Source {
     ///
     /// # Errors
     /// `Recovering` on a replica that is not complete itself; `Io`; the errors of taking a snapshot.
-    pub fn snapshot(&self, after: Lsn) -> Result<Option<Vec<u8>>> {
+    pub(crate) fn snapshot(&self, after: Lsn) -> Result<Option<Vec<u8>>> {
         let snapshot = newer_snapshot(self.engine(), after).map_err(Error::from_engine)?;
         Ok(snapshot.map(|snapshot| self.keep(snapshot)))
     }
@@ -125,7 +135,7 @@ impl Source {
     ///
     /// # Errors
     /// `Overloaded` if there is none.
-    pub fn place(&self) -> Result<OwnedSemaphorePermit> {
+    pub(crate) fn place(&self) -> Result<OwnedSemaphorePermit> {
         let place = self.places.clone().try_acquire_owned();
         place.map_err(|_| {
             Error::new(Code::Overloaded, format!("{REPLICAS_MAX} replicas follow this node already"))
@@ -136,13 +146,13 @@ impl Source {
     ///
     /// # Errors
     /// `Fork` if the position is not in the history of this node; `TooOld`; `InvalidArgument` without a log.
-    pub fn log(&self, after: Position) -> Result<LogReader> {
+    pub(crate) fn log(&self, after: Position) -> Result<LogReader> {
         self.engine().read_log(after).map_err(|error| {
             let error = Error::from_engine(error);
             if error.code() != Code::Fork {
                 return error;
             }
-            if self.node.role() == Role::Replica && after.lsn > self.engine().stats().durable {
+            if self.node.log().role() == Role::Replica && after.lsn > self.engine().stats().durable {
                 // For example after a promotion, before the new primary has begun its term.
                 return Error::new(Code::Recovering, "this replica does not have the log up to there yet");
             }
@@ -152,21 +162,9 @@ impl Source {
         })
     }
 
-    /// Sends the log until either side ends the connection. One frame may take minutes, so only a reader that takes no bytes for
-    /// 20 s is disconnected.
-    pub async fn ship(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader) {
-        self.ship_to(io, log, reader, FORMAT_MAX).await;
-    }
-
-    /// Sends the log until the connection ends. An upgrade beyond the `format_max` of the reader
-    /// ends the connection.
-    async fn ship_to(
-        &self,
-        io: impl AsyncRead + AsyncWrite,
-        log: LogReader,
-        reader: Reader,
-        format_max: u16,
-    ) {
+    /// Sends the log until either side ends the connection, or an upgrade exceeds the `format_max` of the reader. One frame may take
+    /// minutes, so only a reader that takes no bytes for 20 s is disconnected.
+    async fn ship(&self, io: impl AsyncRead + AsyncWrite, log: LogReader, reader: Reader, format_max: u16) {
         let Reader { replica, max_memory, pass } = reader;
         let address = replica.as_ref().map(|replica| replica.http.clone());
         let name = address.as_ref().map_or_else(|| "none, a copy or a backup".to_owned(), Address::to_string);
@@ -194,7 +192,7 @@ impl Source {
             why = self.listen(from, id, address.as_ref(), &end) => why,
         };
         if let Some(id) = id {
-            self.node.replication().leave(id);
+            self.node.log().replication().leave(id);
         }
         tracing::info!("the log is not sent any more, replica={name} because={why}");
     }
@@ -210,10 +208,9 @@ impl Source {
         let mut positions = interval(POSITION_EVERY);
         positions.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut frames, mut small, mut is_released) = (Vec::new(), Vec::new(), false);
-        let role = self.node.role();
+        let role = self.node.log().role();
         // A replica learns of a new version from the status.
         let format = self.node.config().format_version();
-        let (at_begin, mut is_backup) = (self.engine().stats().durable, id.is_none());
         loop {
             small.clear();
             frames.clear();
@@ -231,23 +228,23 @@ impl Source {
                             Err(error) => Record::End(&error.to_string()).encode(&mut small),
                         }
                     }
-                    _ = positions.tick() => if self.node.was_removed() {
+                    _ = positions.tick() => if self.node.log().was_removed() {
                         Record::End(REMOVED).encode(&mut small);
-                    } else if self.node.role() != role && end.borrow().is_none() {
+                    } else if self.node.log().role() != role && end.borrow().is_none() {
                         // Makes the other node ask again which one is the primary.
                         Record::End("the role of this node has changed").encode(&mut small);
                     } else if id.is_some() && self.node.config().format_version() > format {
                         Record::End("the format of the data set was upgraded").encode(&mut small);
                     } else {
-                        if self.node.settings().fsync == Fsync::Never {
+                        if self.node.storage().settings().fsync == Fsync::Never {
                             // Else nothing would be durable before a log file is full.
-                            self.node.request(self.node.barrier_now());
+                            self.node.log().request(self.node.log().barrier_now());
                         }
                         let durable = self.engine().stats().durable;
                         if let Some(id) = id {
                             self.node.log().announced_to_replica(id, durable);
                         }
-                        let age = self.node.staleness().unwrap_or_default();
+                        let age = self.node.log().staleness().unwrap_or_default();
                         Record::Position(durable, self.engine().now(), age).encode(&mut small);
                     }
                 }
@@ -277,10 +274,6 @@ impl Source {
                 }
                 Ok(()) => {}
             }
-            if is_backup && log.position().lsn >= at_begin {
-                is_backup = false;
-                self.node.replication().backed_up(self.node.now());
-            }
             // Releases the memory of a very long frame.
             frames.shrink_to(2 * FRAMES_LEN);
         }
@@ -307,7 +300,7 @@ impl Source {
                     let Some(successor) = replica else {
                         return "it asked to take over, but has not sent its address".to_owned();
                     };
-                    match self.node.hand_over(successor.clone()) {
+                    match self.node.topology().hand_over(successor.clone()) {
                         Ok(position) => end.send_replace(Some(position.lsn)),
                         Err(error) => return format!("this node cannot hand over: {error}"),
                     };
@@ -348,23 +341,9 @@ pub(super) fn newer_snapshot(
     }
 }
 
-/// Runs [`Source::ship`] in a thread of its own, so that load on the API cannot delay it. `open` is called in the
-/// runtime of that thread and returns the connection.
-///
-/// # Errors
-/// `Io` if the system refuses a thread.
-pub fn ship_in_thread<C: AsyncRead + AsyncWrite>(
-    source: Arc<Source>,
-    open: impl FnOnce() -> io::Result<C> + Send + 'static,
-    log: LogReader,
-    reader: Reader,
-    place: OwnedSemaphorePermit,
-) -> io::Result<()> {
-    ship_in_thread_to(source, open, log, (reader, FORMAT_MAX), place)
-}
-
-/// Sends the log from a thread of its own. `format_max`: the newest format that the reader knows.
-pub(crate) fn ship_in_thread_to<C: AsyncRead + AsyncWrite>(
+/// Sends the log from a thread of its own, so that load on the API cannot delay it. `open` is called in the runtime of that thread, and
+/// returns the connection.
+pub(crate) fn ship_in_thread<C: AsyncRead + AsyncWrite>(
     source: Arc<Source>,
     open: impl FnOnce() -> io::Result<C> + Send + 'static,
     log: LogReader,
@@ -375,7 +354,7 @@ pub(crate) fn ship_in_thread_to<C: AsyncRead + AsyncWrite>(
     let run = move || {
         runtime.block_on(async {
             match open() {
-                Ok(io) => source.ship_to(io, log, reader, format_max).await,
+                Ok(io) => source.ship(io, log, reader, format_max).await,
                 Err(error) => tracing::warn!("a replica cannot be served: {error}"),
             }
         });

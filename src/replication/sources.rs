@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -11,10 +11,13 @@ use super::{
     peer::{NoReply::Refused, Peer, in_time, status_of},
     status::Status,
 };
-use crate::node::{
-    Node, error,
-    replication::show_id,
-    role::{is_same, sources::Sources},
+use crate::{
+    error,
+    node::{
+        Node,
+        replication::show_id,
+        role::{is_same, sources::Sources},
+    },
 };
 
 /// Pause between two surveys of the sources and siblings.
@@ -33,7 +36,7 @@ pub(crate) fn is_own_data_set(node: &Node, id: &str) -> bool {
 /// Records the addresses in the status of the followed node.
 pub(super) fn learn(node: &Node, followed: &Address, status: &Status) {
     let seen_from_here = |name: &String| Address::named(name, followed.host()).ok();
-    node.replication().report(followed, |upstream| {
+    node.log().replication().report(followed, |upstream| {
         upstream.resp = status.resp.as_ref().and_then(seen_from_here);
         upstream.follows = status.head_of(followed);
     });
@@ -42,7 +45,7 @@ pub(super) fn learn(node: &Node, followed: &Address, status: &Status) {
         return;
     }
     let are_members = !status.members.is_empty();
-    node.replication().set_follows_a_set(are_members);
+    node.log().replication().set_follows_a_set(are_members);
     let names = match &status.primary {
         _ if are_members => Vec::from_iter(&status.members),
         Some(primary) => [primary].into_iter().chain(&status.sources).collect(),
@@ -73,9 +76,9 @@ pub(super) fn warn_unless_stored(outcome: error::Result<()>) {
 
 /// Runs beside the stream of the log, because the other nodes and the format version change without ending that stream.
 pub(super) async fn refresh(node: &Node, followed: &Address, key: Option<&PeerKey>) -> ! {
-    node.replication().set_follows_itself(false);
+    node.log().replication().set_follows_itself(false);
     loop {
-        if !node.is_member() {
+        if !node.log().is_member() {
             refresh_once(node, followed, key).await;
         }
         sleep(REFRESH_EVERY).await;
@@ -93,7 +96,7 @@ async fn refresh_once(node: &Node, followed: &Address, key: Option<&PeerKey>) {
         return;
     }
     let survey = Survey::take(node, followed, &status, key).await;
-    node.replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
+    node.log().replication().set_follows_itself(survey.is_own_source && status.primary.is_some());
     survey.remember(node, &earlier);
 }
 
@@ -158,7 +161,7 @@ impl Survey {
     /// The read replicas of the node `at`. Records the address under which it would list this node.
     fn replicas_of(&mut self, node: &Node, at: &Address, status: &Status) -> Vec<Address> {
         let seen_from_here = |name: &String| Address::named(name, at.host()).ok();
-        let own = Address::named(&node.names().http, &status.caller_host).ok();
+        let own = Address::named(&node.log().names().http, &status.caller_host).ok();
         self.own.extend(own.and_then(|own| seen_from_here(&own.to_name())));
         status.replicas.iter().filter_map(seen_from_here).collect()
     }
@@ -187,10 +190,10 @@ impl Survey {
 /// Call this before reading the status for the candidate. If this replica is promoted at the same time, then either it asks the
 /// candidate, or its status shows its own promotion.
 pub(crate) fn note_candidate(node: &Node, candidate: &Address) {
-    let Some(upstream) = node.upstream() else { return };
+    let Some(upstream) = node.log().upstream() else { return };
     // The sources are unknown until a replica with older data has reached its primary.
     if node.topology().sources().is_none() {
-        note_third_node(node, &upstream.primary, node.stats().appended.term(), candidate);
+        note_third_node(node, &upstream.primary, node.storage().stats().appended.term(), candidate);
     }
     update(node, |known| {
         let mut sources = known?;
@@ -231,7 +234,7 @@ pub(super) fn next_member(node: &Node, lost: &Address) -> Option<Address> {
     let members = node.topology().sources().filter(|sources| sources.are_members)?.nodes;
     let at = members.iter().position(|member| member == lost);
     // After a restart, an address outside the stored members may be a new primary that the operator has named.
-    if !node.replication().follows_a_set() && !members.iter().any(|member| is_same(member, lost)) {
+    if !node.log().replication().follows_a_set() && !members.iter().any(|member| is_same(member, lost)) {
         return None;
     }
     members.into_iter().cycle().nth(at.map_or(0, |at| at + 1)).filter(|next| next != lost)

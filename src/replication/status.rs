@@ -1,7 +1,10 @@
 //! The status that a node reports to its peers: its data set, its history and its role.
 
-use emberkeep_client::Address;
-use emberkeep_storage::{DataSet, Engine, Error, Lsn, Position, Role};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{
+    Engine, Error, Lsn,
+    internal::{DataSet, Position, Role},
+};
 use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
@@ -78,7 +81,7 @@ impl Status {
 
     /// Adds what the node knows of other nodes, for a caller on the machine `caller_host`.
     pub(crate) fn with_topology(self, node: &Node, caller_host: String) -> Status {
-        let upstream = node.upstream().filter(|_| !node.is_member());
+        let upstream = node.log().upstream().filter(|_| !node.log().is_member());
         let sources = upstream.as_ref().and_then(|_| node.topology().sources());
         Status {
             format_version: node.config().format_version(),
@@ -89,7 +92,7 @@ impl Status {
             successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
             awaits_cluster: node.topology().awaits_cluster(),
             has_recent_report: node.topology().has_recent_report(),
-            replicas: node.replication().read_replicas().iter().map(Address::to_name).collect(),
+            replicas: node.log().replication().read_replicas().iter().map(Address::to_name).collect(),
             run_id: node.run_id().to_owned(),
             caller_host,
             ..self
@@ -166,7 +169,7 @@ impl Status {
 
 /// The last frame that two histories have in common, according to their runs. `own` is as [`Engine::runs`], `its` as
 /// [`Status::runs`].
-pub fn last_in_common(own: &[([u8; 16], Lsn)], its: &[(String, u64)]) -> Option<u64> {
+pub(crate) fn last_in_common(own: &[([u8; 16], Lsn)], its: &[(String, u64)]) -> Option<u64> {
     own.iter().rev().find_map(|(id, last)| {
         let (_, its_last) = its.iter().find(|(its, _)| *its == show_id(*id))?;
         Some(last.0.min(*its_last))

@@ -1,6 +1,6 @@
 //! A read replica keeps the address of a promoted node, and names it to the old primary, which may return while that node is down.
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -14,8 +14,8 @@ use crate::node::{Node, replication::Link, role::sources::Successor};
 /// Records the notice of a promoted node.
 pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: Notice) {
     // In a cluster the map decides, and it may refuse that node.
-    let has_other_sets = node.placement().is_some_and(|placement| placement.map.sets.len() > 1);
-    if node.upstream().is_some() && !has_other_sets && is_own_data_set(node, &data_set) {
+    let has_other_sets = node.topology().placement().is_some_and(|placement| placement.map.sets.len() > 1);
+    if node.log().upstream().is_some() && !has_other_sets && is_own_data_set(node, &data_set) {
         warn_unless_stored(node.topology().remember_successor(Successor { at: successor, term }));
     }
 }
@@ -23,9 +23,9 @@ pub(crate) fn note_successor(node: &Node, Notice { successor, data_set, term }: 
 /// Keeps the successor up to date while this node is to follow `followed`.
 pub(super) async fn watch(node: &Node, followed: &Address, key: Option<&PeerKey>) -> ! {
     loop {
-        if !node.is_member() {
+        if !node.log().is_member() {
             let is_cut_off =
-                node.upstream().is_some_and(|upstream| matches!(upstream.link, Link::Connecting(_)));
+                node.log().upstream().is_some_and(|upstream| matches!(upstream.link, Link::Connecting(_)));
             if is_cut_off {
                 find_successor(node, followed, key).await;
             }
@@ -42,7 +42,7 @@ async fn find_successor(node: &Node, followed: &Address, key: Option<&PeerKey>) 
     let ask = async |at: Address| {
         if let Ok(status) = status_of(&at, key).await
             && status.was_promoted
-            && let Some(term) = status.term().filter(|term| *term > node.stats().appended.term())
+            && let Some(term) = status.term().filter(|term| *term > node.storage().stats().appended.term())
         {
             note_successor(node, Notice { successor: at, data_set: status.data_set, term });
         }

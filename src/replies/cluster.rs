@@ -39,11 +39,11 @@ pub(crate) struct Status<S = SetStatus> {
 }
 
 impl Status {
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
         self.set.nodes.iter().flatten()
     }
 
-    pub fn operations(&self) -> &[Operation] {
+    pub(crate) fn operations(&self) -> &[Operation] {
         self.operations.as_deref().unwrap_or_default()
     }
 }
@@ -156,7 +156,7 @@ pub(crate) struct Zones {
 
 impl Zones {
     /// The beginning of the line about a set in `pending`.
-    pub fn label(set: u16) -> String {
+    pub(crate) fn label(set: u16) -> String {
         format!("set {set}: ")
     }
 }

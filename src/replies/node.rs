@@ -36,7 +36,7 @@ pub(crate) struct Check {
 
 impl Check {
     /// The health status. An unknown status counts as `Ok`.
-    pub fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         [Status::Warn, Status::Fail]
             .into_iter()
             .find(|status| status_name(*status) == self.status)
@@ -64,11 +64,11 @@ pub(crate) enum AnyVerdict {
 }
 
 impl AnyVerdict {
-    pub fn known(&self) -> Option<&Verdict> {
+    pub(crate) fn known(&self) -> Option<&Verdict> {
         if let AnyVerdict::Known(verdict) = self { Some(verdict) } else { None }
     }
 
-    pub fn refuses_writes(&self) -> bool {
+    pub(crate) fn refuses_writes(&self) -> bool {
         matches!(
             self,
             AnyVerdict::Known(Verdict { writes: false, .. }) | AnyVerdict::Later { writes: Some(false) }

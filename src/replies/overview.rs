@@ -82,7 +82,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    pub fn of(sets: &[SetRows]) -> Totals {
+    pub(crate) fn of(sets: &[SetRows]) -> Totals {
         let rows = || sets.iter().flat_map(|set| &set.nodes);
         let running = || rows().filter(|row| row.state != "silent").map(|row| &row.figures);
         let data = Vec::from_iter(sets.iter().map(SetRows::data));

@@ -22,7 +22,7 @@ use crate::{
 
 /// A connection, as others see it.
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     pub id: u64,
     pub peer: SocketAddr,
     /// The address of this server that it connected to.
@@ -47,7 +47,7 @@ const BUSY: u64 = u64::MAX;
 
 /// What `CLIENT LIST` shows of a connection.
 #[derive(Clone, Debug, Default)]
-pub struct About {
+pub(crate) struct About {
     pub name: String,
     pub lib_name: String,
     pub lib_version: String,
@@ -74,7 +74,7 @@ pub struct About {
 
 /// Whether the current command has run before, and found no elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Blocking {
+pub(crate) enum Blocking {
     #[default]
     No,
     Waiting,
@@ -86,19 +86,19 @@ pub enum Blocking {
 
 impl About {
     /// The name of its user or API key.
-    pub fn user(&self) -> &str {
+    pub(crate) fn user(&self) -> &str {
         self.permissions.as_ref().map_or("default", |permissions| &permissions.name)
     }
 
     /// Whether it has subscribed to anything.
-    pub fn listens(&self) -> bool {
+    pub(crate) fn listens(&self) -> bool {
         self.channels + self.patterns + self.shards > 0
     }
 }
 
 impl Client {
     /// `connected` is the uptime of the server when the client connected.
-    pub fn new(id: u64, peer: SocketAddr, local: SocketAddr, connected: Duration) -> Client {
+    pub(crate) fn new(id: u64, peer: SocketAddr, local: SocketAddr, connected: Duration) -> Client {
         let about = About { last_used: connected, command: "NULL", ..About::default() };
         Client {
             id,
@@ -117,12 +117,12 @@ impl Client {
     }
 
     /// Locks until the guard is dropped, so call it only once per expression.
-    pub fn about(&self) -> MutexGuard<'_, About> {
+    pub(crate) fn about(&self) -> MutexGuard<'_, About> {
         self.about.lock()
     }
 
     /// Its line in `CLIENT LIST`. `now`: the uptime.
-    pub fn line(&self, now: Duration) -> String {
+    pub(crate) fn line(&self, now: Duration) -> String {
         let about = self.about().clone();
         let letters = [
             (about.monitors, 'O'),
@@ -158,40 +158,40 @@ impl Client {
         )
     }
 
-    pub fn set_idle(&self, is_idle: bool) {
+    pub(crate) fn set_idle(&self, is_idle: bool) {
         self.idle.store(if is_idle { 0 } else { BUSY }, Ordering::Relaxed);
     }
 
     /// Returns the seconds so far; 0 while it is busy.
-    pub fn count_idle_second(&self) -> u64 {
+    pub(crate) fn count_idle_second(&self) -> u64 {
         self.idle
             .try_update(Ordering::Relaxed, Ordering::Relaxed, |seconds| seconds.checked_add(1))
             .map_or(0, |before| before + 1)
     }
 
     /// Makes the connection end soon.
-    pub fn kill(&self) {
+    pub(crate) fn kill(&self) {
         self.is_killed.store(true, Ordering::Relaxed);
         self.waker.wake();
     }
 
     /// Makes the running requests of the connection its last ones.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.waker.wake();
     }
 
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
     /// Waits for a stop, in the [registered](Self::register) task.
-    pub fn stopping(&self) -> impl Future<Output = ()> {
+    pub(crate) fn stopping(&self) -> impl Future<Output = ()> {
         poll_fn(|_| if self.is_stopping() { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// Lets a kill or a stop wake the current task from now on. That must be the task of the connection.
-    pub async fn register(&self) {
+    pub(crate) async fn register(&self) {
         poll_fn(|cx| {
             self.waker.register(cx.waker());
             Poll::Ready(())
@@ -200,12 +200,12 @@ impl Client {
     }
 
     /// Waits for a kill, in the [registered](Self::register) task.
-    pub fn killed(&self) -> impl Future<Output = ()> {
+    pub(crate) fn killed(&self) -> impl Future<Output = ()> {
         poll_fn(|_| if self.is_killed() { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// Ends the wait of a blocked client in this way. Returns whether it was blocked.
-    pub fn unblock(&self, end: Blocking) -> bool {
+    pub(crate) fn unblock(&self, end: Blocking) -> bool {
         let mut about = self.about();
         let is_blocked = about.blocking == Blocking::Waiting;
         if is_blocked {
@@ -215,7 +215,7 @@ impl Client {
         is_blocked
     }
 
-    pub fn is_killed(&self) -> bool {
+    pub(crate) fn is_killed(&self) -> bool {
         self.is_killed.load(Ordering::Relaxed)
     }
 }

@@ -7,7 +7,8 @@ use std::io::{self, Write};
 
 use super::redelivery::Undelivered;
 use crate::{
-    node::{AckBarrier, DATABASES, DataType, Element, Entry, Key, Node, UnixMillis},
+    databases::DATABASES,
+    node::{AckBarrier, DataType, Element, Entry, Key, Node, UnixMillis},
     rdb::{
         Writer,
         collection::{Dialect, Encoder},
@@ -15,7 +16,7 @@ use crate::{
 };
 
 /// The first property of each file. Its value names the data set.
-pub const ORIGIN: &str = "emberkeep-data-set";
+pub(super) const ORIGIN: &str = "emberkeep-data-set";
 
 /// The oldest server that must read a file. Deadlines of fields need Redis 7.4, or Valkey 9 and its own encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +40,8 @@ fn origin(node: &Node) -> String {
 }
 
 /// Writes the dump to `out`, blocking the thread. Returns `out`, and whether any field of a hash has a deadline.
-pub fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, bool)> {
-    let served = || node.placement().map(|placement| placement.served());
+pub(super) fn write<W: Write>(node: &Node, read_by: ReadBy, out: W) -> io::Result<(W, bool)> {
+    let served = || node.topology().placement().map(|placement| placement.served());
     let (engine, served_before) = (node.engine(), served());
     let mut view = engine.freeze().map_err(io::Error::other)?;
     let file = Writer::of_dialect(out, read_by.dialect())?;

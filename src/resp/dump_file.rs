@@ -25,11 +25,8 @@ use std::{
 
 use super::dump::{self, ReadBy};
 use crate::{
-    node::{
-        Lsn, Node,
-        error::{Code, Error, Result},
-        run_blocking,
-    },
+    error::{Code, Error, Result},
+    node::{Lsn, Node, run_blocking},
     sync::Mutex,
 };
 
@@ -80,18 +77,23 @@ impl Drop for Running {
 }
 
 impl DumpFile {
-    pub fn new(path: PathBuf, aof: [PathBuf; 2], read_by: Option<ReadBy>, saves_always: bool) -> DumpFile {
+    pub(crate) fn new(
+        path: PathBuf,
+        aof: [PathBuf; 2],
+        read_by: Option<ReadBy>,
+        saves_always: bool,
+    ) -> DumpFile {
         let (writing, saves, known, skips_stop) = Default::default();
         DumpFile { path, aof, read_by, saves_always, writing, saves, known, skips_stop }
     }
 
     /// The state of the saves; `None` if the file is never written.
-    pub fn saves(&self) -> Option<Saves> {
+    pub(crate) fn saves(&self) -> Option<Saves> {
         self.read_by.map(|_| *self.saves.lock())
     }
 
     /// Notes that the data of this node includes what the present file has. If that fails, the file is only protected needlessly.
-    pub fn adopt(&self, node: &Node) {
+    pub(crate) fn adopt(&self, node: &Node) {
         let identity = identity(&self.path);
         if let Err(error) = note(node, identity.as_deref().unwrap_or_default()) {
             tracing::warn!("cannot write the file exports/{NOTE}: {error}");
@@ -100,7 +102,7 @@ impl DumpFile {
     }
 
     /// Whether there is a file that this node has neither loaded nor written.
-    pub fn is_unknown(&self, node: &Node) -> bool {
+    pub(crate) fn is_unknown(&self, node: &Node) -> bool {
         identity(&self.path).is_some_and(|now| !self.known(node).lines().any(|known| known == now))
     }
 
@@ -110,12 +112,12 @@ impl DumpFile {
     }
 
     /// Whether any Emberkeep has written the file.
-    pub fn is_of_emberkeep(&self) -> bool {
+    pub(crate) fn is_of_emberkeep(&self) -> bool {
         self.begins_with(dump::ORIGIN).unwrap_or(false)
     }
 
     /// Whether the file is the last save of this node, whose log is then at least as new.
-    pub fn is_last_save(&self, node: &Node) -> bool {
+    pub(crate) fn is_last_save(&self, node: &Node) -> bool {
         !self.is_unknown(node) && self.is_of_emberkeep()
     }
 
@@ -132,7 +134,10 @@ impl DumpFile {
     ///
     /// # Errors
     /// `InvalidArgument` if the file is never written.
-    pub fn save(self: &Arc<Self>, node: &Arc<Node>) -> Result<impl Future<Output = Result<()>> + use<>> {
+    pub(crate) fn save(
+        self: &Arc<Self>,
+        node: &Arc<Node>,
+    ) -> Result<impl Future<Output = Result<()>> + use<>> {
         let read_by = self.read_by.ok_or_else(|| {
             Error::invalid("this server writes no dump file, because `emberkeep-save-rdb` is no")
         })?;
@@ -142,19 +147,19 @@ impl DumpFile {
     }
 
     /// Whether Redis has left an append-only file, which a backup script could take for a current one.
-    pub fn has_old_aof(&self) -> bool {
+    pub(crate) fn has_old_aof(&self) -> bool {
         self.aof.iter().any(|path| path.exists())
     }
 
     /// Whether it saves without a request. As in Redis, that needs save points. A node without all data has nothing to save.
     fn saves_by_itself(&self, node: &Node) -> bool {
         let has_save_points = node.live().checkpoint_interval().is_some();
-        self.read_by.is_some() && (self.saves_always || has_save_points && !node.is_incomplete())
+        self.read_by.is_some() && (self.saves_always || has_save_points && !node.log().is_incomplete())
     }
 
     /// Saves without a request, if anything has changed.
-    pub async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
-        let is_current = self.saves.lock().lsn == Some(node.stats().appended);
+    pub(crate) async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
+        let is_current = self.saves.lock().lsn == Some(node.storage().stats().appended);
         if is_current || !self.saves_by_itself(node) {
             return Ok(());
         }
@@ -170,7 +175,7 @@ impl DumpFile {
     }
 
     /// Saves at the interval of `save`, for as long as it is polled.
-    pub async fn follow_schedule(self: &Arc<Self>, node: &Arc<Node>) {
+    pub(crate) async fn follow_schedule(self: &Arc<Self>, node: &Arc<Node>) {
         let mut last = node.uptime();
         loop {
             tokio::time::sleep(SCHEDULE_POLL).await;
@@ -183,13 +188,13 @@ impl DumpFile {
     }
 
     /// Saves at shutdown. Call it when no client can write any more, so that the file has every write.
-    pub async fn save_at_stop(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
+    pub(crate) async fn save_at_stop(self: &Arc<Self>, node: &Arc<Node>) -> Result<()> {
         if self.skips_stop.load(Relaxed) { Ok(()) } else { self.refresh(node).await }
     }
 
     fn write(&self, node: &Node, read_by: ReadBy) -> Result<()> {
         let _turn = self.writing.lock();
-        let (lsn, temporary) = (node.stats().appended, self.beside("emberkeep-tmp"));
+        let (lsn, temporary) = (node.storage().stats().appended, self.beside("emberkeep-tmp"));
         let replaced = self.replace(node, read_by, &temporary);
         if let Err(error) = replaced {
             fs::remove_file(&temporary).ok();
@@ -200,7 +205,7 @@ impl DumpFile {
         node.monitor().report_dump(None);
         let mut saves = self.saves.lock();
         saves.has_failed = false;
-        (saves.lsn, saves.ended_at) = (Some(lsn), Some(node.now().0 / 1000));
+        (saves.lsn, saves.ended_at) = (Some(lsn), Some(node.storage().now().0 / 1000));
         Ok(())
     }
 
@@ -215,7 +220,7 @@ impl DumpFile {
         // A crash may have left the temporary file.
         fs::remove_file(temporary).ok();
         let file = File::options().write(true).create_new(true).open(temporary)?;
-        let is_whole = || match node.is_incomplete() {
+        let is_whole = || match node.log().is_incomplete() {
             true => Err(io::Error::other("this node does not have all data of its replica set")),
             false => Ok(()),
         };

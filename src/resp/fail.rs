@@ -5,9 +5,9 @@
 use std::{borrow::Cow, fmt, ops::Range, time::Duration};
 
 use crate::{
+    error::{Code, Error, VALUE_SETTING},
     node::{
         DataType, Entry,
-        error::{Code, Error, VALUE_SETTING},
         stream::StreamId,
         transaction::{Aborted, Refused},
     },
@@ -19,7 +19,7 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 
 /// Why a command failed.
 #[derive(Debug)]
-pub enum Fail {
+pub(crate) enum Fail {
     /// The error reply: code and text.
     Text(Cow<'static, str>),
     /// There is no such command. The error reply, and the name of the command if redis-server has it.
@@ -50,7 +50,7 @@ pub enum Fail {
 
 /// What a blocking command waits for.
 #[derive(Clone, Debug)]
-pub struct Block {
+pub(crate) struct Block {
     /// The arguments that are its keys.
     pub keys: Range<usize>,
     pub data_type: DataType,
@@ -65,36 +65,36 @@ pub struct Block {
 }
 
 /// The result of a command.
-pub type Done = Result<(), Fail>;
+pub(super) type Done = Result<(), Fail>;
 
 impl Fail {
     pub(crate) const IMPORTING: Fail = Fail::text("READONLY the server is in import mode");
-    pub const SYNTAX: Fail = Fail::text("ERR syntax error");
-    pub const NOT_AN_INTEGER: Fail = Fail::text("ERR value is not an integer or out of range");
-    pub const NOT_A_FLOAT: Fail = Fail::text("ERR value is not a valid float");
-    pub const OVERFLOW: Fail = Fail::text("ERR increment or decrement would overflow");
+    pub(crate) const SYNTAX: Fail = Fail::text("ERR syntax error");
+    pub(crate) const NOT_AN_INTEGER: Fail = Fail::text("ERR value is not an integer or out of range");
+    pub(crate) const NOT_A_FLOAT: Fail = Fail::text("ERR value is not a valid float");
+    pub(crate) const OVERFLOW: Fail = Fail::text("ERR increment or decrement would overflow");
 
-    pub const NO_SUCH_KEY: Fail = Fail::text("ERR no such key");
-    pub const WRONG_TYPE: Fail = Fail::text(WRONG_TYPE);
-    pub const NOT_POSITIVE: Fail = Fail::text("ERR value is out of range, must be positive");
-    pub const READ_ONLY: Fail = Fail::text(READ_ONLY);
+    pub(crate) const NO_SUCH_KEY: Fail = Fail::text("ERR no such key");
+    pub(crate) const WRONG_TYPE: Fail = Fail::text(WRONG_TYPE);
+    pub(crate) const NOT_POSITIVE: Fail = Fail::text("ERR value is out of range, must be positive");
+    pub(crate) const READ_ONLY: Fail = Fail::text(READ_ONLY);
     /// The client must authenticate first.
-    pub const NO_AUTH: Fail = Fail::text("NOAUTH Authentication required.");
+    pub(crate) const NO_AUTH: Fail = Fail::text("NOAUTH Authentication required.");
     /// A command needs all of its keys on one node.
-    pub const CROSS_SLOT: Fail = Fail::text("CROSSSLOT Keys in request don't hash to the same slot");
-    pub const DB_OUT_OF_RANGE: Fail = Fail::text("ERR DB index is out of range");
+    pub(crate) const CROSS_SLOT: Fail = Fail::text("CROSSSLOT Keys in request don't hash to the same slot");
+    pub(crate) const DB_OUT_OF_RANGE: Fail = Fail::text("ERR DB index is out of range");
 
-    pub const fn text(text: &'static str) -> Fail {
+    pub(crate) const fn text(text: &'static str) -> Fail {
         Fail::Text(Cow::Borrowed(text))
     }
 
     /// An error with the code `ERR`.
-    pub fn error(what: impl fmt::Display) -> Fail {
+    pub(crate) fn error(what: impl fmt::Display) -> Fail {
         Fail::Text(format!("ERR {what}").into())
     }
 
     /// Whether the command has done nothing, and runs again after a wait.
-    pub fn is_retried(&self) -> bool {
+    pub(crate) fn is_retried(&self) -> bool {
         matches!(
             self,
             Fail::Cold(_)
@@ -110,16 +110,16 @@ impl Fail {
     }
 
     /// Whether the commands before it in its transaction have no effect either.
-    pub fn ends_transaction(&self) -> bool {
+    pub(crate) fn ends_transaction(&self) -> bool {
         self.is_retried() || matches!(self, Fail::Aborted(_))
     }
 
-    pub fn is_wrong_type(&self) -> bool {
+    pub(crate) fn is_wrong_type(&self) -> bool {
         matches!(self, Fail::Text(text) if text == WRONG_TYPE)
     }
 
     /// A string would have `len` bytes.
-    pub fn string_too_long(len: u64, max: usize) -> Fail {
+    pub(crate) fn string_too_long(len: u64, max: usize) -> Fail {
         const TEXT: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
         // Beyond the limit of redis-server, the text is exactly its own.
         if len > 512 << 20 {
@@ -129,17 +129,17 @@ impl Fail {
         }
     }
 
-    pub fn arity(name: &str) -> Fail {
+    pub(crate) fn arity(name: &str) -> Fail {
         Fail::Text(format!("ERR wrong number of arguments for '{name}' command").into())
     }
 
-    pub fn expire_time(name: &str) -> Fail {
+    pub(crate) fn expire_time(name: &str) -> Fail {
         Fail::Text(format!("ERR invalid expire time in '{name}' command").into())
     }
 }
 
 /// The beginning of a client's word, for a message. Control characters and invalid UTF-8 are escaped.
-pub fn quoted(word: &[u8]) -> String {
+pub(super) fn quoted(word: &[u8]) -> String {
     let mut text = String::new();
     for chunk in word[..word.len().min(128)].utf8_chunks() {
         chunk
@@ -175,7 +175,6 @@ impl fmt::Display for Fail {
 impl From<Refused> for Fail {
     fn from(refused: Refused) -> Fail {
         match refused {
-            Refused::Conflict => unreachable!("a single operation has no conflict"),
             Refused::NoRoom(bytes) => Fail::NoRoom(bytes),
             Refused::Error(error) => error.into(),
         }
@@ -199,16 +198,16 @@ impl From<Aborted<Fail>> for Fail {
 }
 
 /// The reply to a large request if other requests hold the memory that it needs.
-pub const NO_MEMORY: &str =
+pub(super) const NO_MEMORY: &str =
     "ERR overloaded: other large requests hold the memory that this one needs, try again";
 
 /// A reply that would need more memory than one client may take.
-pub fn too_long(max: usize) -> Fail {
+pub(super) fn too_long(max: usize) -> Fail {
     Fail::Text(format!("{REPLY_TOO_LONG}, ask for fewer values at a time, max={max} {VALUE_SETTING}").into())
 }
 
 /// An error of the node as a reply.
-pub fn text_of(error: &Error) -> String {
+pub(super) fn text_of(error: &Error) -> String {
     let detail = error.detail();
     match error.code() {
         Code::CacheFull => format!("OOM command not allowed when used memory > 'maxmemory'. {detail}"),

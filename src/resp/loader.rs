@@ -25,14 +25,11 @@ use super::{
     },
 };
 use crate::{
-    config::RespSettings,
+    databases::DATABASES,
+    error::{Error, KEY_SETTING, Result},
     net::budget::Budget,
-    node::{
-        AckBarrier, Cursor, DATABASES, Key, Node,
-        error::{Error, KEY_SETTING, Result},
-        users::hex_hash,
-    },
-    settings::Config,
+    node::{AckBarrier, Cursor, Key, Node, users::hex_hash},
+    settings::{Config, RespSettings},
 };
 
 /// Begins the name of a stand-in. A digest of the key follows, and then a description.
@@ -46,7 +43,7 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    pub fn new(node: Arc<Node>, config: &Config, redis_conf: RedisConf) -> Loader {
+    pub(crate) fn new(node: Arc<Node>, config: &Config, redis_conf: RedisConf) -> Loader {
         let (nowhere, counters) = (
             SocketAddr::from(([0; 4], 0)),
             node.traffic().serve_redis(|| TABLE.iter().map(|command| command.name).collect()),
@@ -63,7 +60,7 @@ impl Loader {
     }
 
     /// Describes a key that exists, and has a name that cannot be stored. Blocks.
-    pub fn unstorable_key(&self) -> Result<Option<String>> {
+    pub(crate) fn unstorable_key(&self) -> Result<Option<String>> {
         for namespace in (0..DATABASES).filter(|_| self.has_stand_ins) {
             let (prefix, mut next) = (Key { namespace, bytes: STAND_IN.as_bytes() }, Some(Cursor::START));
             while let Some(cursor) = next {
@@ -85,12 +82,12 @@ impl Loader {
     }
 
     /// Takes the script of a `SCRIPT LOAD`. If that fails, its `EVALSHA` is refused.
-    pub fn load_script(&self, words: &[&[u8]]) {
+    pub(crate) fn load_script(&self, words: &[&[u8]]) {
         script::load_early(&self.shared, owned(words.iter().copied()).args());
     }
 
     /// Runs `IMPORTBATCH` or `FUNCTION`. Returns why it is refused, if it is. The end of the import makes the writes durable.
-    pub async fn run(&mut self, words: &[&[u8]]) -> Result<Option<String>> {
+    pub(crate) async fn run(&mut self, words: &[&[u8]]) -> Result<Option<String>> {
         let (Loader { shared, session, has_stand_ins }, args, mut out) =
             (self, owned(words.iter().copied()), Vec::new());
         let (reply, mut barrier) = (&mut Reply::new(&mut out, Proto::Two), AckBarrier::default());
@@ -117,7 +114,7 @@ impl Loader {
                     .map_err(Fail::from),
                 _ => Err(Fail::SYNTAX),
             };
-            shared.node.request(barrier);
+            shared.node.log().request(barrier);
             match done {
                 Err(Fail::NoRoom(bytes)) => shared.node.log().room_for_retry(bytes).await?,
                 done => return Ok(done.err().map(|fail| fail.to_string())),

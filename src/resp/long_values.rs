@@ -12,26 +12,26 @@ use crate::node::{
 };
 
 /// From this many bytes on, another thread compresses or decompresses. Below it, the context switches would cost too large a share.
-pub const OFFLOADED_MIN: usize = 256 << 10;
+pub(super) const OFFLOADED_MIN: usize = 256 << 10;
 
 /// From this length on, a reply of one string is sent without a copy.
-pub const UNCOPIED_MIN: usize = 32 << 10;
+pub(super) const UNCOPIED_MIN: usize = 32 << 10;
 
 /// The strings that a command has read, and that its reply consists of. `None` is an absent one.
 #[derive(Debug)]
-pub struct DueStrings {
+pub(super) struct DueStrings {
     pub entries: Vec<Option<Entry>>,
     pub is_array: bool,
 }
 
 impl DueStrings {
     /// Their length in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.entries.iter().flatten().map(Entry::value_len).sum()
     }
 
     /// Decides how the reply is sent, given its [`bytes`](Self::bytes). Writes a short one at once, and returns a long one.
-    pub fn write_if_short(
+    pub(super) fn write_if_short(
         mut self,
         bytes: usize,
         storage: &Storage,
@@ -57,7 +57,7 @@ impl DueStrings {
 
 /// A reply that the connection writes after its batch has paused.
 #[derive(Debug)]
-pub enum LongReply {
+pub(super) enum LongReply {
     /// Decompressing these strings would delay other connections.
     Offloaded(DueStrings),
     /// One string, which can go to the socket without a copy.
@@ -66,7 +66,7 @@ pub enum LongReply {
 
 impl LongReply {
     /// The length of its strings.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             LongReply::Offloaded(strings) => strings.bytes(),
             LongReply::Uncopied(entry) => entry.value_len(),
@@ -74,7 +74,7 @@ impl LongReply {
     }
 
     /// Copies it into a reply. After an error the caller must remove its beginning.
-    pub fn write(&self, storage: &Storage, reply: &mut Reply<'_>) -> Done {
+    pub(super) fn write(&self, storage: &Storage, reply: &mut Reply<'_>) -> Done {
         match self {
             LongReply::Offloaded(strings) => strings.write(storage, reply),
             LongReply::Uncopied(entry) => write_string(storage, Some(entry), reply),
@@ -84,7 +84,7 @@ impl LongReply {
 
 /// Writes the string of an entry, or nil.
 #[inline]
-pub fn write_string(storage: &Storage, entry: Option<&Entry>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn write_string(storage: &Storage, entry: Option<&Entry>, reply: &mut Reply<'_>) -> Done {
     match entry {
         None => reply.nil(),
         Some(entry) if let Some(bytes) = entry.plain() => reply.bulk(bytes),
@@ -95,25 +95,25 @@ pub fn write_string(storage: &Storage, entry: Option<&Entry>, reply: &mut Reply<
 
 /// Where a command that writes whole strings has them. Its first key is argument 1.
 #[derive(Clone, Copy, Debug)]
-pub enum ValuesAt {
+pub(super) enum ValuesAt {
     Argument(usize),
     /// Behind each key.
     Pairs,
 }
 
 /// Whether compressing the arguments of a request would delay other connections.
-pub fn is_slow_to_compress(args: Args<'_>, settings: &Settings) -> bool {
+pub(super) fn is_slow_to_compress(args: Args<'_>, settings: &Settings) -> bool {
     let lens = args.iter().map(<[u8]>::len).filter(|len| *len >= settings.compress_threshold);
     settings.compress.is_some() && lens.sum::<usize>() >= OFFLOADED_MIN
 }
 
 /// The compressed values of one request with their raw lengths, by key. It must not outlive that request.
 #[derive(Debug, Default)]
-pub struct PreparedValues(HashMap<Vec<u8>, (usize, Prepared)>);
+pub(super) struct PreparedValues(HashMap<Vec<u8>, (usize, Prepared)>);
 
 impl PreparedValues {
     /// Leaves out short values, and invalid ones, which the command reports itself.
-    pub fn new(storage: &Storage, namespace: u16, args: Args<'_>, at: ValuesAt) -> PreparedValues {
+    pub(super) fn new(storage: &Storage, namespace: u16, args: Args<'_>, at: ValuesAt) -> PreparedValues {
         let prepare = |key: usize, value| {
             let value =
                 args.get(value).filter(|value| value.len() >= storage.settings().compress_threshold)?;
@@ -127,7 +127,7 @@ impl PreparedValues {
     }
 
     /// A key that `MSET` repeats may get its last value early, which changes no result.
-    pub fn find(&self, key: &[u8], value: &[u8]) -> Option<&Prepared> {
+    pub(super) fn find(&self, key: &[u8], value: &[u8]) -> Option<&Prepared> {
         self.0.get(key).filter(|(len, _)| *len == value.len()).map(|(_, prepared)| prepared)
     }
 }

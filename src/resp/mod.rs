@@ -27,10 +27,6 @@ mod dump;
 mod dump_file;
 mod events;
 mod fail;
-pub mod glob {
-    //! Patterns of keys and channels.
-    pub use crate::node::glob::*;
-}
 mod loader;
 mod long_values;
 mod lua;
@@ -46,6 +42,8 @@ mod shared;
 
 mod wire;
 
+pub use self::conn::serve;
+pub(crate) use self::wire::request;
 pub(crate) use self::{
     acl::user_rules::define_user,
     command::{admin::numbers::Number, renaming::rename_command},
@@ -56,4 +54,3 @@ pub(crate) use self::{
     redis_conf::RedisConf,
     renames::Renames,
 };
-pub use self::{conn::serve, wire::request};

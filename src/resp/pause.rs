@@ -14,7 +14,7 @@ use tokio::{
 const SPAN_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 #[derive(Debug, Default)]
-pub struct Pause {
+pub(crate) struct Pause {
     /// Lets commands skip the lock and the clock while there is no pause.
     may_be_on: AtomicBool,
     ends: watch::Sender<Ends>,
@@ -29,7 +29,7 @@ struct Ends {
 
 impl Pause {
     /// Begins or extends a pause.
-    pub fn begin(&self, span: Duration, holds_reads: bool) {
+    pub(crate) fn begin(&self, span: Duration, holds_reads: bool) {
         let end = Some(Instant::now() + span.min(SPAN_MAX));
         self.ends.send_modify(|ends| {
             *ends = Ends { all: ends.all.max(end.filter(|_| holds_reads)), writes: ends.writes.max(end) };
@@ -37,7 +37,7 @@ impl Pause {
         });
     }
 
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.ends.send_modify(|ends| {
             *ends = Ends::default();
             self.may_be_on.store(false, Ordering::Relaxed);
@@ -46,7 +46,7 @@ impl Pause {
 
     /// Whether a command has to wait.
     #[inline]
-    pub fn holds(&self, may_write: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn holds(&self, may_write: impl FnOnce() -> bool) -> bool {
         if !self.may_be_on.load(Ordering::Relaxed) {
             return false;
         }
@@ -57,7 +57,7 @@ impl Pause {
     }
 
     /// The commands that wait, as `INFO` names them, and for how long.
-    pub fn state(&self) -> (&'static str, Duration) {
+    pub(crate) fn state(&self) -> (&'static str, Duration) {
         let Ends { all, writes } = *self.ends.borrow();
         let left = |end: Option<Instant>| end?.checked_duration_since(Instant::now());
         let writes = || left(writes).map(|left| ("write", left));
@@ -65,7 +65,7 @@ impl Pause {
     }
 
     /// Resolves when a command that waits may be free to run.
-    pub async fn changed(&self) {
+    pub(crate) async fn changed(&self) {
         let mut changes = self.ends.subscribe();
         let Ends { all, writes } = *changes.borrow_and_update();
         if let Some(end) = all.filter(|end| *end > Instant::now()).or(writes) {

@@ -23,10 +23,10 @@ use memchr::memmem;
 
 use super::fail::Fail;
 use crate::{
+    databases::DATABASES,
+    error::{Code, Error},
     node::{
-        AckBarrier, Cursor, DATABASES, DataType, Element, Entry, FrozenView, Key, Node, Role, UnixMillis,
-        error::{Code, Error},
-        run_blocking,
+        AckBarrier, Cursor, DataType, Element, Entry, FrozenView, Key, Node, Role, UnixMillis, run_blocking,
         transaction::{Aborted, Transaction},
     },
     sync::Mutex,
@@ -49,7 +49,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub struct Redelivery {
+pub(crate) struct Redelivery {
     prefixes: Vec<Vec<u8>>,
     holds_jobs: bool,
     process: u64,
@@ -68,7 +68,7 @@ struct State {
 
 /// A pop that is about to happen.
 #[derive(Clone, Copy, Debug)]
-pub struct Pop {
+pub(crate) struct Pop {
     pub is_left: bool,
     /// The most elements that it takes.
     pub count: usize,
@@ -78,7 +78,7 @@ pub struct Pop {
 
 /// The copies of one reply. They become leftovers if this is dropped before it is [settled](Redelivery::settle).
 #[derive(Debug)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     of: Arc<Redelivery>,
     key: Vec<u8>,
     number: u64,
@@ -90,7 +90,7 @@ pub struct Ticket {
 
 impl Ticket {
     /// Whether the client's own close counts as a delivery.
-    pub fn trusts_close(&self) -> bool {
+    pub(crate) fn trusts_close(&self) -> bool {
         self.trusts_close
     }
 
@@ -129,13 +129,13 @@ enum Pushed {
 }
 
 impl Redelivery {
-    pub fn new(prefixes: &[String], holds_jobs: bool) -> Redelivery {
+    pub(crate) fn new(prefixes: &[String], holds_jobs: bool) -> Redelivery {
         let prefixes = prefixes.iter().map(|prefix| prefix.clone().into_bytes()).collect();
         Redelivery { prefixes, holds_jobs, process: RandomState::new().hash_one(0), state: Mutex::default() }
     }
 
     /// Copies the elements that a pop will take, if they are redelivered.
-    pub fn hold(
+    pub(crate) fn hold(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
         key: Key<'_>,
@@ -192,7 +192,7 @@ impl Redelivery {
 
     /// Deletes the copies of replies that have left. If that fails, their elements are delivered again. Returns the barrier of the
     /// deletes.
-    pub fn settle(node: &Node, tickets: &mut Vec<Ticket>) -> AckBarrier {
+    pub(crate) fn settle(node: &Node, tickets: &mut Vec<Ticket>) -> AckBarrier {
         let mut barrier = AckBarrier::default();
         for mut ticket in tickets.drain(..) {
             let mut delete = |is_stopped: bool| {
@@ -227,7 +227,7 @@ impl Redelivery {
     }
 
     /// Deletes the copies of a database that is flushed.
-    pub fn flush(tx: &mut Transaction<'_>, database: u16) {
+    pub(crate) fn flush(tx: &mut Transaction<'_>, database: u16) {
         let mut keys = Vec::new();
         tx.visit_keys(HIDDEN, |key| {
             keys.push(key.to_vec());
@@ -243,11 +243,11 @@ impl Redelivery {
 
     /// Runs for as long as it is polled. Scans all keys whenever this node may have got the copies of another process, which
     /// may have had other settings.
-    pub async fn push_back_leftovers(&self, node: &Arc<Node>) {
+    pub(crate) async fn push_back_leftovers(&self, node: &Arc<Node>) {
         let mut scanned = None;
         loop {
-            let standing = (node.role() == Role::Primary)
-                .then(|| (node.replication().leader_lease().ended(), node.placement_lsn()));
+            let standing = (node.log().role() == Role::Primary)
+                .then(|| (node.log().replication().leader_lease().ended(), node.topology().placement_lsn()));
             if standing.is_none() {
                 scanned = None;
             } else if standing != scanned
@@ -264,7 +264,7 @@ impl Redelivery {
                 if !matches!(self.push_back(node, &key, false, &mut barrier).await, Ok(Pushed::All)) {
                     self.state.lock().suspects.insert(key);
                 }
-                node.request(barrier);
+                node.log().request(barrier);
                 tokio::task::yield_now().await;
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -273,7 +273,7 @@ impl Redelivery {
 
     /// Pushes every copy back while writes are stopped, so that the lists have all jobs. Returns the number of keys that keep
     /// copies, because they have another type now.
-    pub async fn push_back_all(&self, node: &Arc<Node>) -> Result<usize, Error> {
+    pub(crate) async fn push_back_all(&self, node: &Arc<Node>) -> Result<usize, Error> {
         if !node.import_mode().has_stopped_writes() {
             return Err(Error::invalid("writes are not stopped"));
         }
@@ -292,7 +292,7 @@ impl Redelivery {
             }
             kept += usize::from(pushed == Pushed::Nothing);
         }
-        node.wait_for(barrier).await.map(|()| kept)
+        node.log().wait_for(barrier).await.map(|()| kept)
     }
 
     /// Pushes back the copies of a key. With `is_stopped` it writes despite the stop, and includes copies that a connection owns.
@@ -397,11 +397,11 @@ fn entries(node: &Node) -> Result<Vec<Entry>, Error> {
 
 /// The copies of a node, for a dump file. They are shared with the cache.
 #[derive(Debug)]
-pub struct Undelivered(Vec<Entry>);
+pub(super) struct Undelivered(Vec<Entry>);
 
 impl Undelivered {
     /// Takes the copies from a view, before its keys are read. Blocks.
-    pub fn read(node: &Node, view: &mut FrozenView) -> Result<Undelivered, Error> {
+    pub(super) fn read(node: &Node, view: &mut FrozenView) -> Result<Undelivered, Error> {
         node.engine()
             .load_each(view.take_namespace(HIDDEN).map_err(Error::from_engine)?)
             .collect::<Result<_, _>>()
@@ -410,7 +410,7 @@ impl Undelivered {
     }
 
     /// The copies of a database by list key: the elements that belong before the list and after it, in list order.
-    pub fn of(&self, database: u16) -> BTreeMap<&[u8], [Vec<&[u8]>; 2]> {
+    pub(super) fn of(&self, database: u16) -> BTreeMap<&[u8], [Vec<&[u8]>; 2]> {
         let lists = self.0.iter().filter_map(|entry| {
             let copies = entry.collection(UnixMillis(0))?;
             let mut copies = Vec::from_iter(copies.iter().filter(|copy| copy.name[0] == database as u8));

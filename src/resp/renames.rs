@@ -26,26 +26,26 @@ impl Renames {
 
     /// The name under which the table has the command that `name` means.
     #[inline]
-    pub fn resolve<'n>(&self, name: &'n [u8]) -> Option<&'n [u8]> {
+    pub(crate) fn resolve<'n>(&self, name: &'n [u8]) -> Option<&'n [u8]> {
         self.get(name).map_or(Some(name), |original| original.map(str::as_bytes))
     }
 
     /// The original name of a command, if `name` is a new one.
     #[inline]
-    pub fn original(&self, name: &[u8]) -> Option<&'static str> {
+    pub(crate) fn original(&self, name: &[u8]) -> Option<&'static str> {
         self.get(name).flatten()
     }
 
     /// The request with the original name of its command, if it has a new one.
     #[inline]
-    pub fn restore(&self, args: Args<'_>) -> Option<OwnedArgs> {
+    pub(crate) fn restore(&self, args: Args<'_>) -> Option<OwnedArgs> {
         let (original, mut restored) = (self.original(&args[0])?, OwnedArgs::default());
         std::iter::once(original.as_bytes()).chain(args.from(1).iter()).for_each(|word| restored.push(word));
         Some(restored)
     }
 
     /// Whether the command with this original name has no name any more.
-    pub fn is_disabled(&self, original: &str) -> bool {
+    pub(crate) fn is_disabled(&self, original: &str) -> bool {
         self.get(original.as_bytes()).is_some() && self.0.iter().all(|(_, known)| *known != Some(original))
     }
 

@@ -18,7 +18,7 @@ const COUNT_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Default)]
-pub struct Scripts {
+pub(crate) struct Scripts {
     cache: Mutex<Cache>,
     /// The number of scripts and functions that are running.
     pub running: AtomicUsize,
@@ -45,7 +45,7 @@ struct Kept {
 
 impl Scripts {
     /// Looks up a script by its digest, which must be in lower case.
-    pub fn get(&self, digest: &str) -> Option<Arc<Source>> {
+    pub(crate) fn get(&self, digest: &str) -> Option<Arc<Source>> {
         let cache = &mut *self.cache.lock();
         let kept = cache.by_digest.get_mut(digest)?;
         cache.clock += 1;
@@ -54,7 +54,7 @@ impl Scripts {
     }
 
     /// Adds a script. Makes room by dropping the least recently used scripts, those of `EVAL` first.
-    pub fn add(&self, source: Arc<Source>, is_loaded: bool) {
+    pub(crate) fn add(&self, source: Arc<Source>, is_loaded: bool) {
         let mut cache = self.cache.lock();
         let is_loaded = cache.remove(&source.digest).is_some_and(|kept| kept.is_loaded) || is_loaded;
         while (!is_loaded && cache.evaluated == EVALUATED_MAX
@@ -72,12 +72,12 @@ impl Scripts {
         cache.by_digest.insert(source.digest.clone(), Kept { source, is_loaded, used_at });
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.cache.lock() = Cache::default();
     }
 
     /// The number of cached scripts, and their total bytes.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         let cache = self.cache.lock();
         (cache.by_digest.len(), cache.bytes)
     }

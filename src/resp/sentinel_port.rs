@@ -7,18 +7,18 @@ use std::fmt::Write as _;
 use super::shared::Shared;
 
 /// These limits bound the memory of a client that has not logged in.
-pub const OPEN_SUBSCRIPTIONS_MAX: usize = 32;
-pub const OPEN_CHANNEL_LEN_MAX: usize = 128;
+pub(super) const OPEN_SUBSCRIPTIONS_MAX: usize = 32;
+pub(super) const OPEN_CHANNEL_LEN_MAX: usize = 128;
 
 /// Whether this port answers discovery without a password.
 #[inline]
-pub fn is_open(shared: &Shared) -> bool {
+pub(super) fn is_open(shared: &Shared) -> bool {
     shared.is_sentinel && shared.config.sentinel_no_auth
 }
 
 /// The section `Sentinel` of `INFO`.
-pub fn info(shared: &Shared, out: &mut String) {
-    let set = shared.node.replica_set();
+pub(super) fn info(shared: &Shared, out: &mut String) {
+    let set = shared.node.log().replica_set();
     let ports = set.ports();
     let primary = set.last_primary.and_then(|id| ports.get(&id));
     write!(out, "sentinel_masters:{}\r\n", primary.iter().len()).expect("writing to a string does not fail");

@@ -27,11 +27,11 @@ use crate::{
 };
 
 /// The most bytes that one `MULTI` may queue, unless a transaction may write more.
-pub const QUEUE_BYTES_MAX: usize = 64 << 20;
+pub(super) const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The state of a connection.
 #[derive(Debug)]
-pub struct Session {
+pub(super) struct Session {
     pub client: Arc<Client>,
     /// `None`: the client must authenticate first.
     pub pass: Option<Pass>,
@@ -88,7 +88,7 @@ pub struct Session {
 
 /// The state that a command keeps while it waits for values of the tier.
 #[derive(Clone, Copy, Debug)]
-pub struct Rerun {
+pub(super) struct Rerun {
     /// The uptime when its first script began.
     pub scripts_since: Option<Duration>,
     /// It has waited more than once.
@@ -97,7 +97,7 @@ pub struct Rerun {
 
 /// Client-side caching.
 #[derive(Debug)]
-pub struct Tracked {
+pub(super) struct Tracked {
     pub mode: Mode,
     /// `CLIENT CACHING` applies to the current command.
     pub is_exception: bool,
@@ -107,7 +107,7 @@ pub struct Tracked {
 
 /// The steps by which `redis-cli --rdb` asks for a dump file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dump {
+pub(super) struct Dump {
     /// It has sent `REPLCONF`.
     pub has_options: bool,
     /// It reads a file whose length is not known in advance.
@@ -119,7 +119,7 @@ pub struct Dump {
 
 /// Whether replies are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Replies {
+pub(super) enum Replies {
     #[default]
     On,
     Off,
@@ -129,14 +129,14 @@ pub enum Replies {
 
 impl Replies {
     /// The setting after one more command.
-    pub fn after_one(self) -> Replies {
+    pub(super) fn after_one(self) -> Replies {
         if self == Replies::SkipNext { Replies::On } else { self }
     }
 }
 
 /// The commands after a `MULTI`.
 #[derive(Debug, Default)]
-pub struct Queue {
+pub(super) struct Queue {
     /// Each was valid when it arrived.
     pub commands: Vec<OwnedArgs>,
     pub bytes: usize,
@@ -150,7 +150,7 @@ pub struct Queue {
 
 impl Queue {
     /// Drops the commands; `EXEC` will refuse to run.
-    pub fn abort(&mut self) {
+    pub(super) fn abort(&mut self) {
         self.is_broken = true;
         self.commands.clear();
         self.share = Share::default();
@@ -159,7 +159,7 @@ impl Queue {
 
 /// A queued command, after the commands on keys have run.
 #[derive(Debug)]
-pub enum Executed {
+pub(super) enum Executed {
     Replied(Vec<u8>),
     Failed(Fail),
     /// It is on the server, and has yet to run.
@@ -168,7 +168,7 @@ pub enum Executed {
 
 /// Keys that must not change before the next `EXEC`.
 #[derive(Debug)]
-pub struct Watched {
+pub(super) struct Watched {
     pub watch: Watch,
     /// Their memory, and its share of that for requests.
     pub bytes: usize,
@@ -176,7 +176,7 @@ pub struct Watched {
 }
 
 impl Session {
-    pub fn new(client: Arc<Client>) -> Session {
+    pub(super) fn new(client: Arc<Client>) -> Session {
         Session {
             client,
             pass: None,
@@ -216,8 +216,8 @@ impl Session {
 
     /// Whether the client has access, which ends when its key is revoked or its user is deleted. Updates its permissions.
     #[inline]
-    pub fn has_pass(&mut self, shared: &Shared) -> bool {
-        if !self.pass.as_ref().is_some_and(|pass| shared.node.is_current(pass)) {
+    pub(super) fn has_pass(&mut self, shared: &Shared) -> bool {
+        if !self.pass.as_ref().is_some_and(|pass| shared.node.access().is_current(pass)) {
             self.renew_pass(shared);
         }
         self.pass.is_some()
@@ -225,24 +225,24 @@ impl Session {
 
     /// Whether the client may stay connected: it has a pass, or it needs none for discovery.
     #[inline]
-    pub fn is_admitted(&mut self, shared: &Shared) -> bool {
+    pub(super) fn is_admitted(&mut self, shared: &Shared) -> bool {
         self.has_pass(shared) || sentinel_port::is_open(shared) && !self.client.is_killed()
     }
 
     /// Whether data that was just read may be sent to the client. A replica may have applied it together with a revocation.
-    pub fn may_receive(&mut self, shared: &Shared) -> bool {
+    pub(super) fn may_receive(&mut self, shared: &Shared) -> bool {
         self.is_admitted(shared)
-            && (shared.is_sentinel || !self.has_outdated_users(shared) && !shared.node.was_removed())
+            && (shared.is_sentinel || !self.has_outdated_users(shared) && !shared.node.log().was_removed())
     }
 
     #[inline]
-    pub fn has_outdated_users(&self, shared: &Shared) -> bool {
+    pub(super) fn has_outdated_users(&self, shared: &Shared) -> bool {
         self.pass.as_ref().is_some_and(|pass| shared.node.access().lacks_users_for(pass))
     }
 
     fn renew_pass(&mut self, shared: &Shared) {
         let (node, before) = (&shared.node, self.permissions.clone());
-        let renewed = self.pass.as_ref().and_then(|pass| node.renewed(pass));
+        let renewed = self.pass.as_ref().and_then(|pass| node.access().renewed(pass));
         let is_revoked = renewed.is_none() && self.pass.as_ref().is_some_and(Pass::has_key);
         let may_be_default = renewed.is_none() && !is_revoked && !self.client.is_killed();
         self.set_pass(
@@ -266,7 +266,7 @@ impl Session {
             && self.patterns.iter().all(|name| has(name, true))
     }
 
-    pub fn set_pass(&mut self, shared: &Shared, pass: Option<Pass>) {
+    pub(super) fn set_pass(&mut self, shared: &Shared, pass: Option<Pass>) {
         let permissions = pass.as_ref().map(|pass| shared.permissions.of(pass));
         let mut about = self.client.about();
         (about.pass, about.permissions) = (pass.clone(), permissions.clone());
@@ -274,35 +274,35 @@ impl Session {
     }
 
     /// Adds an entry to `ACL LOG`.
-    pub fn log_refusal(&self, shared: &Shared, command: &'static str, refusal: Refusal) {
+    pub(super) fn log_refusal(&self, shared: &Shared, command: &'static str, refusal: Refusal) {
         self.show(command);
-        shared.acl_log.add(refusal, self.client.line(shared.node.uptime()), shared.node.now());
+        shared.acl_log.add(refusal, self.client.line(shared.node.uptime()), shared.node.storage().now());
     }
 
     /// The place of this node in its cluster, if there is one.
-    pub fn placement(&mut self, shared: &Shared) -> Option<&Placement> {
-        let at = shared.node.placement_lsn();
+    pub(super) fn placement(&mut self, shared: &Shared) -> Option<&Placement> {
+        let at = shared.node.topology().placement_lsn();
         if self.placement.0 != at {
-            self.placement = (at, shared.node.placement());
+            self.placement = (at, shared.node.topology().placement());
         }
         self.known_placement()
     }
 
     /// The placement as it was when the current command was checked.
-    pub fn known_placement(&self) -> Option<&Placement> {
+    pub(super) fn known_placement(&self) -> Option<&Placement> {
         self.placement.1.as_deref()
     }
 
     /// A subscribed RESP2 client may only subscribe, unsubscribe, `PING`, `QUIT` and `RESET`.
-    pub fn listens_only(&self) -> bool {
+    pub(super) fn listens_only(&self) -> bool {
         self.proto == Proto::Two && self.subscriptions() > 0
     }
 
-    pub fn subscriptions(&self) -> usize {
+    pub(super) fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len() + self.shards.len()
     }
 
-    pub fn mailbox(&mut self, shared: &Shared) -> Mailbox {
+    pub(super) fn mailbox(&mut self, shared: &Shared) -> Mailbox {
         let mailbox = self.mailbox.get_or_insert_with(|| {
             let (mailbox, inbox) = Mailbox::new(self.client.clone(), shared.settings.output_bytes_max);
             self.inbox = Some(inbox);
@@ -311,7 +311,7 @@ impl Session {
         mailbox.clone()
     }
 
-    pub fn names(&mut self, kind: Kind) -> &mut BTreeSet<Vec<u8>> {
+    pub(super) fn names(&mut self, kind: Kind) -> &mut BTreeSet<Vec<u8>> {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
@@ -320,7 +320,7 @@ impl Session {
     }
 
     /// Restores the state of a new connection. The client keeps its id.
-    pub fn reset(&mut self, shared: &Shared) {
+    pub(super) fn reset(&mut self, shared: &Shared) {
         self.leave(shared);
         let client = self.client.clone();
         *client.about() = About::default();
@@ -332,7 +332,7 @@ impl Session {
         };
     }
 
-    pub fn end_tracking(&mut self, shared: &Shared) {
+    pub(super) fn end_tracking(&mut self, shared: &Shared) {
         if self.tracked.take().is_some() {
             shared.changes.tracking.end(self.client.id);
             shared.changes.adjust();
@@ -340,7 +340,7 @@ impl Session {
     }
 
     /// Ends its subscriptions and its tracking.
-    pub fn leave(&mut self, shared: &Shared) {
+    pub(super) fn leave(&mut self, shared: &Shared) {
         self.end_tracking(shared);
         for kind in Kind::ALL {
             for name in std::mem::take(self.names(kind)) {
@@ -353,7 +353,7 @@ impl Session {
     }
 
     /// Updates what `CLIENT LIST` shows. `command` is the last one.
-    pub fn show(&self, command: &'static str) {
+    pub(super) fn show(&self, command: &'static str) {
         let mut about = self.client.about();
         about.command = command;
         about.last_used = self.timed_until;

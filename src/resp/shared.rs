@@ -26,13 +26,13 @@ use super::{
     wire::reply::Reply,
 };
 use crate::{
-    config::RespSettings,
+    glob,
     net::budget::Budget,
     node::{
-        Fsync, Node, glob,
+        Fsync, Node,
         traffic::{Counters, SlowLog},
     },
-    settings::Config,
+    settings::{Config, RespSettings},
     sync::{Mutex, MutexGuard},
 };
 
@@ -40,7 +40,7 @@ const REVOCATIONS_POLL: Duration = Duration::from_millis(250);
 
 /// The shared state of all connections.
 #[derive(Debug)]
-pub struct Shared {
+pub(crate) struct Shared {
     pub node: Arc<Node>,
     /// The memory that large requests may take.
     pub requests: Arc<Budget>,
@@ -84,14 +84,14 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<Node>,
         requests: Arc<Budget>,
         (config, redis_conf): (Config, RedisConf),
         (address, is_sentinel): (SocketAddr, bool),
         counters: Arc<Counters>,
     ) -> Shared {
-        let hub = Arc::new(Hub::new(node.is_member()));
+        let hub = Arc::new(Hub::new(node.log().is_member()));
         if !is_sentinel {
             node.messages.deliver_to(Arc::<Hub>::downgrade(&hub));
             let patterns = config.consumer_keys.clone();
@@ -104,7 +104,7 @@ impl Shared {
                 if is_sentinel { Weak::new() } else { Arc::downgrade(&node) },
                 Tracking::new(hub.clone()),
             ),
-            started_at: (node.now().0 / 1000).saturating_sub(node.uptime().as_secs()),
+            started_at: (node.storage().now().0 / 1000).saturating_sub(node.uptime().as_secs()),
             redelivery: Arc::new(Redelivery::new(&config.redeliver, config.redelivers_jobs)),
             script_millis: AtomicU64::new(config.script_time.as_millis().try_into().unwrap_or(0)),
 
@@ -137,7 +137,7 @@ impl Shared {
     }
 
     /// Replaces everything after the first `begin` bytes of the replies with an error, and counts the error.
-    pub fn refuse(&self, fail: &Fail, client: &Client, begin: usize, reply: &mut Reply<'_>) {
+    pub(crate) fn refuse(&self, fail: &Fail, client: &Client, begin: usize, reply: &mut Reply<'_>) {
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
         if matches!(fail, Fail::UnknownScript) {
             self.counters.unknown_scripts.fetch_add(1, Ordering::Relaxed);
@@ -149,16 +149,16 @@ impl Shared {
         reply.error(&text);
     }
 
-    pub fn activity(&self) -> MutexGuard<'_, Activity> {
+    pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
         self.activity.lock()
     }
 
     /// `None` unless this server writes a dump file.
-    pub fn dump_saves(&self) -> Option<Saves> {
+    pub(crate) fn dump_saves(&self) -> Option<Saves> {
         self.redis_conf.dump_file.as_ref()?.saves()
     }
 
-    pub fn script_time(&self) -> Duration {
+    pub(crate) fn script_time(&self) -> Duration {
         match self.script_millis.load(Ordering::Relaxed) {
             0 => Duration::MAX,
             millis => Duration::from_millis(millis),
@@ -166,11 +166,11 @@ impl Shared {
     }
 
     /// Once a second, samples the activity and closes idle connections.
-    pub async fn housekeeping(&self) {
+    pub(crate) async fn housekeeping(&self) {
         loop {
             let (now, Counters { commands, read_bytes, written_bytes, .. }) =
                 (self.node.uptime(), &*self.counters);
-            let bytes = self.node.stats().bytes;
+            let bytes = self.node.storage().stats().bytes;
             self.activity().sample(
                 now,
                 [commands, read_bytes, written_bytes].map(|total| total.load(Ordering::Relaxed)),
@@ -188,7 +188,7 @@ impl Shared {
     }
 
     /// Publishes the keyspace notifications that the node is set to.
-    pub fn take_notifications(&self) {
+    pub(crate) fn take_notifications(&self) {
         // The letters cannot change meanwhile, so of two threads the later one sets the later letters.
         let letters = self.node.live().notifications();
         let letters = letters.borrow();
@@ -197,7 +197,7 @@ impl Shared {
     }
 
     /// Does that whenever they change, also through another member of the replica set.
-    pub async fn follow_notifications(&self) {
+    pub(crate) async fn follow_notifications(&self) {
         let mut letters = self.node.live().notifications();
         self.take_notifications();
         while letters.changed().await.is_ok() {
@@ -206,17 +206,17 @@ impl Shared {
     }
 
     /// Reports to `LATENCY` that replies have waited for the disk since `began`.
-    pub fn note_sync(&self, began: Duration) {
-        if self.node.settings().fsync == Fsync::Always {
+    pub(crate) fn note_sync(&self, began: Duration) {
+        if self.node.storage().settings().fsync == Fsync::Always {
             let took = self.node.uptime().saturating_sub(began);
-            self.latency.note("aof-fsync-always", took, self.node.now());
+            self.latency.note("aof-fsync-always", took, self.node.storage().now());
         }
     }
 
     /// Keys that have expired and that were evicted, hits and misses, since the last reset. `resets`: the next call counts from now.
-    pub fn key_counts(&self, resets: bool) -> [u64; 4] {
+    pub(crate) fn key_counts(&self, resets: bool) -> [u64; 4] {
         let mut reset_at = self.reset_at.lock();
-        let stats = self.node.stats();
+        let stats = self.node.storage().stats();
         let (now, before) = ([stats.expired, stats.evictions, stats.hits, stats.misses], *reset_at);
         if resets {
             *reset_at = now;
@@ -225,18 +225,18 @@ impl Shared {
     }
 
     /// Forty hexadecimal digits that stay the same while this process runs.
-    pub fn run_id(&self) -> String {
+    pub(crate) fn run_id(&self) -> String {
         self.node.run_id().to_owned()
     }
 
     /// The longest request and the longest reply in bytes: as much as a transaction may write, and one usual value.
-    pub fn message_len_max(&self) -> usize {
-        let usual = self.node.settings().max_value_bytes.max(1 << 20);
+    pub(crate) fn message_len_max(&self) -> usize {
+        let usual = self.node.storage().settings().max_value_bytes.max(1 << 20);
         self.node.engine().max_transaction_bytes().max(4 * usual) + usual
     }
 
     /// Registers a connection; `None` if the limit is reached.
-    pub fn connect(&self, peer: SocketAddr, local: SocketAddr) -> Option<Arc<Client>> {
+    pub(crate) fn connect(&self, peer: SocketAddr, local: SocketAddr) -> Option<Arc<Client>> {
         let mut clients = self.clients.lock();
         if clients.len() >= self.settings.connections_max {
             self.counters.refused.fetch_add(1, Ordering::Relaxed);
@@ -250,13 +250,13 @@ impl Shared {
         Some(client)
     }
 
-    pub fn disconnect(&self, client: &Client) {
+    pub(crate) fn disconnect(&self, client: &Client) {
         self.clients.lock().remove(&client.id);
         self.counters.connected.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Closes the connections whose login has ended.
-    pub fn disconnect_revoked(&self) {
+    pub(crate) fn disconnect_revoked(&self) {
         for client in self.clients() {
             let pass = client.about().pass.clone();
             if pass.is_some_and(|pass| self.node.access().check_pass(&pass).is_err() && pass.has_key()) {
@@ -267,7 +267,7 @@ impl Shared {
     }
 
     /// Closes them whenever the users or keys may have changed. An active connection notices that by itself.
-    pub async fn follow_revocations(&self) {
+    pub(crate) async fn follow_revocations(&self) {
         let mut seen = self.node.access().access_version();
         loop {
             tokio::time::sleep(REVOCATIONS_POLL).await;
@@ -278,11 +278,11 @@ impl Shared {
     }
 
     /// All connections, the oldest first.
-    pub fn clients(&self) -> Vec<Arc<Client>> {
+    pub(crate) fn clients(&self) -> Vec<Arc<Client>> {
         self.clients.lock().values().cloned().collect()
     }
 
-    pub fn client_count(&self) -> usize {
+    pub(crate) fn client_count(&self) -> usize {
         self.clients.lock().len()
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 use futures_util::future::{join, join_all};
 use tokio::task::yield_now;
 
@@ -18,13 +18,9 @@ use super::{
     routing::Target,
 };
 use crate::{
+    error::{Code, Error, Result},
     net::budget::{Budget, Share},
-    node::{
-        AckBarrier, Put,
-        cluster::NOT_IN_COPY,
-        error::{Code, Error, Result},
-        store::page::Paging,
-    },
+    node::{AckBarrier, Put, cluster::NOT_IN_COPY, store::page::Paging},
     placement::Owner,
     sync::Mutex,
 };
@@ -135,7 +131,7 @@ impl Service {
             // A key may have moved while the batch ran.
             left.retain(|part| results[part.at].as_ref().is_err_and(|error| error.code() == Code::Moving));
             let Some(&Part { slot, .. }) = left.first().filter(|_| attempt < attempts) else { break };
-            node.wait_for_owner(slot).await.ok();
+            node.topology().wait_for_owner(slot).await.ok();
         }
         let may_have_written = |result: &Result<Outcome>| match result {
             Ok(outcome) => !matches!(outcome, Outcome::Found { .. }),
@@ -159,13 +155,13 @@ impl Service {
         if let Some(slot) = moving {
             throttle.pass(bytes).await;
             // The freeze may have ended the wait.
-            self.node.wait_for_owner(slot).await.ok();
+            self.node.topology().wait_for_owner(slot).await.ok();
         }
     }
 
     /// The other replica set that serves a slot. `None` if it is this one, or not decided yet.
     fn other_owner(&self, slot: u16) -> Option<u16> {
-        match self.node.owner(&*self.node.placement()?, slot) {
+        match self.node.topology().owner(&*self.node.topology().placement()?, slot) {
             Owner::Other(set, _) => Some(set),
             Owner::Own | Owner::Undecided => None,
         }
@@ -180,7 +176,7 @@ impl Service {
         room: &Room<'_>,
     ) -> Vec<Result<Outcome>> {
         let ops = Vec::from_iter(parts.iter().map(|part| part.op));
-        let placement = self.node.placement();
+        let placement = self.node.topology().placement();
         let nodes = placement.as_ref().map(|placement| placement.map.nodes(set)).unwrap_or_default();
         let asked = async {
             self.ask(call, &Hop::to_set(self.node.topology(), nodes, &call.headers)?, &ops, room).await
@@ -224,7 +220,7 @@ impl Service {
                     None => Bytes::from_owner(node.value(&entry).await?),
                 };
                 let media_type = entry.data_type().map(|data_type| data_type.media_type().to_owned());
-                let ttl_ms = entry.deadline().map(|at| at.0.saturating_sub(node.now().0));
+                let ttl_ms = entry.deadline().map(|at| at.0.saturating_sub(node.storage().now().0));
                 Ok(Outcome::Found { value, version: entry.version(), ttl_ms, media_type })
             }
             Action::Put { value, content_type, expiry } => {

@@ -8,10 +8,13 @@ use axum::{
 };
 use bytes::Bytes;
 
-use crate::node::{
-    Condition, DATABASES, Expiry, Key, Level, Node,
-    access::{Pass, Right},
+use crate::{
+    databases::DATABASES,
     error::{Code, Error, Result},
+    node::{
+        Condition, Expiry, Key, Level, Node,
+        access::{Pass, Right},
+    },
 };
 
 /// The content type of a value that was stored without one.
@@ -82,7 +85,7 @@ pub(crate) struct Seq {
 impl Seq {
     /// The sequence number of a write on this node.
     pub(crate) fn of(node: &Node, lsn: u64) -> Seq {
-        Seq { lsn, set: node.placement().map(|placement| placement.own) }
+        Seq { lsn, set: node.topology().placement().map(|placement| placement.own) }
     }
 
     pub(crate) fn parse(text: &str) -> Option<Seq> {

@@ -11,8 +11,8 @@
 
 use super::call::{Consistency, Context, Kind};
 use crate::{
-    node::error::{Code, Error, Result},
-    replica_set::members::Members,
+    error::{Code, Error, Result},
+    replica_set::peer_server::Members,
 };
 
 /// What a reply says about the data.

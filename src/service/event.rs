@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::node::{
-    changes::ChangePlace,
+use crate::{
     error::{Error, Result},
+    node::changes::ChangePlace,
 };
 
 /// The changes that a client subscribes to.

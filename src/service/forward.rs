@@ -16,7 +16,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header},
 };
 use bytes::Bytes;
-use emberkeep_client::{Address, Client};
+use emberkeep_client::internal::{Address, Client};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
@@ -26,10 +26,10 @@ use super::{
     hot_copies::{Source, is_plain_read},
 };
 use crate::{
+    error::{Code, Error, Result},
     name,
     node::{
         Lsn, Node, Topology,
-        error::{Code, Error, Result},
         replication::{Advertised, Link},
     },
     placement::FIRST,
@@ -103,7 +103,7 @@ impl Hop {
 
     pub(super) fn to_primary(node: &Node, request: &HeaderMap) -> Result<Hop> {
         node.topology().refuse_detached("it is read-only, and this request needs a primary")?;
-        let Some(upstream) = node.upstream() else {
+        let Some(upstream) = node.log().upstream() else {
             return Err(node.topology().no_primary());
         };
         if let Link::OtherData(why) = &upstream.link {
@@ -111,16 +111,16 @@ impl Hop {
             return Err(Error::new(Code::ReadOnly, format!("{what}: {why}")));
         }
         let to = upstream.takes_writes().clone();
-        if node.is_member() && request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER) {
+        if node.log().is_member() && request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER) {
             return Ok(Hop::new(to, MEMBER_AGAIN));
         }
         // A replica outside the replica set does not always know the current primary.
-        let may_hop_again = |by: &HeaderValue| node.is_member() && (by == OUTSIDE || SETS.contains(by));
+        let may_hop_again = |by: &HeaderValue| node.log().is_member() && (by == OUTSIDE || SETS.contains(by));
         if !request.get(FORWARDED_BY).is_none_or(may_hop_again) {
             let what = "this node is a replica too, and the request was forwarded once already";
             return Err(Error::new(Code::ReadOnly, format!("{what}, primary={to}")));
         }
-        Ok(Hop::new(to, if node.is_member() { MEMBER } else { OUTSIDE }))
+        Ok(Hop::new(to, if node.log().is_member() { MEMBER } else { OUTSIDE }))
     }
 }
 
@@ -165,7 +165,7 @@ impl Service {
     /// Tells the member that forwarded a write which LSN to wait for before it passes the reply on, so that its client reads its own
     /// write there.
     pub(crate) fn cover(&self, cx: Context, reply: &mut HeaderMap) {
-        let stats = self.node.stats();
+        let stats = self.node.storage().stats();
         let lsn = if self.needs_no_quorum(cx) { stats.appended } else { stats.durable };
         reply.insert(COVERED_BY, HeaderValue::from(lsn.0));
         self.members.iter().for_each(|members| members.own().announce_commit());
@@ -216,8 +216,11 @@ impl Service {
 
     async fn send_to_set(&self, kind: Kind, hop: &Hop, mut request: Request<Body>) -> Result<Response<Body>> {
         // Another cluster may use the address by now, so the receiver checks the cluster.
-        let cluster =
-            self.node.placement().and_then(|placement| HeaderValue::try_from(&placement.map.cluster).ok());
+        let cluster = self
+            .node
+            .topology()
+            .placement()
+            .and_then(|placement| HeaderValue::try_from(&placement.map.cluster).ok());
         request.headers_mut().extend(cluster.map(|cluster| (CLUSTER, cluster)));
         let sent = self
             .send_until(
@@ -228,7 +231,7 @@ impl Service {
             )
             .await;
         sent.map_err(|(may_have_arrived, error)| {
-            self.node.avoid(&hop.to);
+            self.node.topology().avoid(&hop.to);
             let is_unknown = may_have_arrived && kind.changes_state();
             let code = if is_unknown { Code::OutcomeUnknown } else { Code::Behind };
             Error::new(code, format!("the replica set that has the data did not answer: {error}"))
@@ -238,7 +241,12 @@ impl Service {
     async fn send_to_primary(&self, kind: Kind, hop: &Hop, request: Request<Body>) -> Result<Response<Body>> {
         let node = &self.node;
         let sent = self
-            .send_until(hop, request, node.until_replaced(&hop.to), node.is_member() && kind != Kind::Arrange)
+            .send_until(
+                hop,
+                request,
+                node.log().until_replaced(&hop.to),
+                node.log().is_member() && kind != Kind::Arrange,
+            )
             .await;
         let mut reply =
             sent.map_err(|(may_have_arrived, why)| match may_have_arrived && kind.changes_state() {
@@ -249,13 +257,13 @@ impl Service {
                 ),
             })?;
         // The member that the client has asked waits for the write.
-        if node.is_member() && kind.changes_state() && hop.by != MEMBER_AGAIN {
+        if node.log().is_member() && kind.changes_state() && hop.by != MEMBER_AGAIN {
             // A primary that runs preview 2 sends only the LSN of a single write.
             let lsn = reply
                 .headers_mut()
                 .remove(COVERED_BY)
                 .or_else(|| reply.headers().get(name::header::SEQ).cloned());
-            let own_set = node.placement().map(|placement| placement.own);
+            let own_set = node.topology().placement().map(|placement| placement.own);
             if let Some(lsn) = lsn.and_then(|lsn| own_lsn(lsn.to_str().ok()?, own_set)) {
                 node.log().wait_for_forwarded(lsn).await;
             }

@@ -28,9 +28,9 @@ use super::{
     reply::{field, read},
 };
 use crate::{
+    error::Result,
     name::header::{ACCEPTS_STALE, CONSISTENCY, FORWARDED_BY, MIN_SEQ, POSSIBLY_STALE, STALENESS_MS, TTL_MS},
     net::budget::Share,
-    node::error::Result,
     sync::Mutex,
 };
 

@@ -11,11 +11,11 @@ use super::{
     routing::Target,
 };
 use crate::{
+    error::{Code, Error, Result},
     net::budget::Share,
     node::{
         Condition, Entry, Expiry, Put, READY_WAIT, Written,
         access::Right,
-        error::{Code, Error, Result},
         store::page::{Page, Paging},
     },
 };
@@ -25,7 +25,7 @@ impl Service {
     pub(crate) async fn get(&self, call: &Call, key: &Bytes, paging: &Paging) -> Result<Found> {
         call.check(Right::Reader, key)?;
         let local = || async {
-            let staleness = self.node.staleness().map(|age| age.as_millis() as u64);
+            let staleness = self.node.log().staleness().map(|age| age.as_millis() as u64);
             let entry = self.node.get_in(call.key(key)).await?.ok_or_else(Error::key_not_found)?;
             let value = self.render_value(&entry, paging).await?;
             let reply = Found {

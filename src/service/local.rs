@@ -18,10 +18,9 @@ use super::{
     call::{Admission, Consistency, Context, Kind},
     consistency::ConsistencyBarrier,
 };
-use crate::node::{
-    AckBarrier,
+use crate::{
     error::{Code, Error, Result},
-    group_commit::GroupCommit,
+    node::{AckBarrier, group_commit::GroupCommit},
 };
 
 /// How long a read waits until this node has a write that the client has seen on another node.
@@ -38,12 +37,12 @@ pub(crate) struct Pending<T> {
 impl Service {
     /// Whether a single write of this request is acknowledged when the primary alone has it.
     pub(crate) fn needs_no_quorum(&self, cx: Context) -> bool {
-        cx.consistency == Some(Consistency::One) && self.node.replication().leader_lease().allows_one()
+        cx.consistency == Some(Consistency::One) && self.node.log().replication().leader_lease().allows_one()
     }
 
     /// How many nodes have a write when it is acknowledged, such as `2/3`, if its client has asked for a level.
     pub(crate) fn acks(&self, cx: Context, is_single: bool) -> Option<HeaderValue> {
-        let (level, (most, of)) = (cx.consistency?, self.node.replication().acks());
+        let (level, (most, of)) = (cx.consistency?, self.node.log().replication().acks());
         let reached = match level {
             Consistency::All => of,
             _ if is_single && self.needs_no_quorum(cx) => 1,
@@ -66,9 +65,11 @@ impl Service {
         let node = &self.node;
         // Rare paths are boxed: otherwise the future of every request has the size of the largest one.
         if let Some(seq) = cx.min_seq
-            && seq.set.is_none_or(|set| node.placement().is_none_or(|placement| placement.own == set))
+            && seq
+                .set
+                .is_none_or(|set| node.topology().placement().is_none_or(|placement| placement.own == set))
         {
-            Box::pin(node.wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
+            Box::pin(node.log().wait_for_seq(seq.lsn, SEQ_WAIT)).await?;
         }
         if matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && node.access().holds_requests() {
             Box::pin(node.access().hold_request()).await;

@@ -34,7 +34,7 @@ use std::{
 
 use tokio::sync::Semaphore;
 
-use crate::{net::budget::Budget, node::Node, replica_set::members::Members};
+use crate::{net::budget::Budget, node::Node, replica_set::peer_server::Members};
 
 /// The state that the requests of all protocols share.
 pub(crate) struct Service {

@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header},
 };
 use bytes::Bytes;
-use emberkeep_client::transport::events::{self, Decoder};
+use emberkeep_client::internal::events::{self, Decoder};
 use futures_util::{StreamExt, stream::try_unfold};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -20,16 +20,12 @@ use super::{
     reply::{field, incomplete, read},
 };
 use crate::{
+    error::{Code, Error, KEY_SETTING, Result},
     name::header::{
         ACKS, CONSISTENCY, DURABILITY, EXPIRES_AT, MIN_SEQ, NO_PAST_VALUES, POSSIBLY_STALE, SEQ, STALENESS_MS,
     },
-    node::{
-        Condition, Expiry, Level, Put,
-        error::{Code, Error, KEY_SETTING, Result},
-        level_name,
-        store::page::Paging,
-        text::{decode64, encode64},
-    },
+    node::{Condition, Expiry, Level, Put, level_name, store::page::Paging},
+    text::{decode64, encode64},
 };
 
 /// Maximum length of an error, and of a result of a batch without its value.

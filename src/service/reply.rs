@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 
 use super::call::Kind;
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 pub(super) fn field<T: FromStr>(map: &HeaderMap, name: &str) -> Option<T> {
     map.get(name)?.to_str().ok()?.parse().ok()

@@ -7,7 +7,7 @@ use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -18,12 +18,9 @@ use super::{
     local::Pending,
 };
 use crate::{
+    error::{Code, Error, Result},
     name::header::ACCEPTS_STALE,
-    node::{
-        Role,
-        error::{Code, Error, Result},
-        replication::read_index::ReadLevel,
-    },
+    node::{Role, replication::read_index::ReadLevel},
     placement::{Advertised, FIRST, Owner},
 };
 
@@ -59,25 +56,26 @@ pub(crate) enum Route {
 impl Service {
     /// Whether the request has a [`Target`]: it is about keys, and this node is in a cluster.
     pub(crate) fn is_sharded(&self, cx: Context) -> bool {
-        matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange) && self.node.placement().is_some()
+        matches!(cx.kind, Kind::Read | Kind::Write | Kind::Arrange)
+            && self.node.topology().placement().is_some()
     }
 
     /// Whether this node is a replica that has to forward the request.
     pub(crate) fn needs_primary(&self, cx: Context) -> bool {
         let is_for_primary = match cx.kind {
             Kind::Write | Kind::Arrange => true,
-            Kind::Read => !cx.allows_stale() || self.node.is_incomplete(),
+            Kind::Read => !cx.allows_stale() || self.node.log().is_incomplete(),
             // A detached copy has no primary, and loads no file.
             Kind::Save => !self.node.topology().is_detached(),
             Kind::Report | Kind::Operate | Kind::Peer => false,
         };
-        is_for_primary && self.node.role() == Role::Replica
+        is_for_primary && self.node.log().role() == Role::Replica
     }
 
     /// Whether a request that is about to run is retried if it fails with `Moving`. A fenced set refuses with the same code, and
     /// its move cannot end.
     pub(crate) fn may_retry(&self) -> bool {
-        self.node.placement().is_some_and(|placement| placement.is_changing())
+        self.node.topology().placement().is_some_and(|placement| placement.is_changing())
             && !self.node.topology().is_fenced()
     }
 
@@ -127,7 +125,7 @@ impl Service {
             if is_current.is_none() && !self.must_catch_up(cx) {
                 return Ok(Route::Here { is_stale: self.may_be_stale(cx) });
             }
-            let level = self.node.replication().read_index.level(headers.contains_key(ACCEPTS_STALE));
+            let level = self.node.log().replication().read_index.level(headers.contains_key(ACCEPTS_STALE));
             is_current = match (level, is_current) {
                 (ReadLevel::Latest, None) => Some(Box::pin(log.catch_up()).await),
                 (ReadLevel::Latest, Some(_)) => match Box::pin(self.hop_if_behind(cx, headers)).await? {
@@ -145,7 +143,7 @@ impl Service {
     /// # Errors
     /// `Behind` if there is no primary.
     async fn hop_if_behind(&self, cx: Context, headers: &HeaderMap) -> Result<Option<Hop>> {
-        let hop = match self.node.upstream() {
+        let hop = match self.node.log().upstream() {
             Some(_) => {
                 self.hop_to_primary(Context { consistency: Some(Consistency::Quorum), ..cx }, headers).await
             }
@@ -193,7 +191,7 @@ impl Service {
             if Box::pin(self.is_reachable(&hop, headers)).await {
                 return Ok(hop);
             }
-            self.node.avoid(&hop.to);
+            self.node.topology().avoid(&hop.to);
         }
         Hop::to_set(self.node.topology(), nodes, headers)
     }
@@ -203,17 +201,17 @@ impl Service {
         let (node, begun) = (&self.node, Instant::now());
         loop {
             node.log().refuse_if_removed().map_err(|_| node.topology().no_primary())?;
-            node.wait_for_election().await;
+            node.log().wait_for_election().await;
             if !self.needs_primary(cx) {
                 return Ok(None);
             }
             let hop = Hop::to_primary(node, headers)?;
-            let is_final = !node.is_member() || begun.elapsed() > UNNOTICED_MAX;
+            let is_final = !node.log().is_member() || begun.elapsed() > UNNOTICED_MAX;
             let is_usable = is_final
                 || tokio::select! {
                     biased;
                     is_reachable = self.is_reachable(&hop, headers) => is_reachable,
-                    () = node.until_replaced(&hop.to) => false,
+                    () = node.log().until_replaced(&hop.to) => false,
                 };
             if is_usable {
                 return Ok(Some(hop));
@@ -256,9 +254,9 @@ impl Service {
     ) -> Result<Option<(Vec<Advertised>, Option<Source>)>> {
         let node = &self.node;
         let placement = match target {
-            Target::Key(_, key) => node.wait_for_owner(slot_of(key)).await?,
-            Target::Watched(_) => node.topology().refuse_fenced().map(|()| node.placement())?,
-            _ => node.placement(),
+            Target::Key(_, key) => node.topology().wait_for_owner(slot_of(key)).await?,
+            Target::Watched(_) => node.topology().refuse_fenced().map(|()| node.topology().placement())?,
+            _ => node.topology().placement(),
         };
         let Some(placement) = placement else { return Ok(None) };
         let (own, sets) = (placement.own, &placement.map.sets);
@@ -290,7 +288,7 @@ impl Service {
         }
         let (mut nodes, mut hot) = (placement.map.nodes(number).to_vec(), None);
         // A remote node writes through the member that it reads from, which replies when it has the write.
-        let is_remote = node.replication().read_index.is_remote();
+        let is_remote = node.log().replication().read_index.is_remote();
         if is_remote && cx.kind == Kind::Write {
             node.topology().put_nearest_first(number, &mut nodes);
         }
@@ -307,7 +305,7 @@ impl Service {
                 epoch: placement.map.epoch,
             });
             // A follower may lack this node's last write, unless it asks its primary first.
-            if is_hot && !is_remote && (hot.is_none() || node.replication().read_index.is_on()) {
+            if is_hot && !is_remote && (hot.is_none() || node.log().replication().read_index.is_on()) {
                 nodes[..near].rotate_left(self.next_node.fetch_add(1, Ordering::Relaxed) % near);
             }
         }

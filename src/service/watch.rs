@@ -21,12 +21,12 @@ use super::{
     routing::Target,
 };
 use crate::{
+    error::{Code, Error, Result},
     net::budget::{Budget, Share},
     node::{
         Fsync, Key, Lsn, Node, Reason,
         access::{Pass, Right},
         changes::{Change, ChangePlace, Changes, Watched, What},
-        error::{Code, Error, Result},
     },
     placement::FIRST,
 };
@@ -58,7 +58,9 @@ impl Service {
     /// Follows the changes of this node, for a request that is inside [`Service::run_local`].
     pub(crate) async fn watch_here(&self, call: &Call, wanted: &Subscription) -> Result<Events> {
         call.check(Right::Reader, &wanted.prefix)?;
-        if let Some(set) = wanted.set.filter(|set| *set != FIRST && self.node.placement().is_none()) {
+        if let Some(set) =
+            wanted.set.filter(|set| *set != FIRST && self.node.topology().placement().is_none())
+        {
             return Err(Error::invalid(format!("there is no replica set {set}, known=[{FIRST}]")));
         }
         let permit = self.watches.clone().try_acquire_owned().map_err(|_| {
@@ -74,7 +76,7 @@ impl Service {
         let feed = Feed {
             changes,
             database: call.database,
-            hidden_until: if hides_past_values { self.node.stats().appended } else { Lsn::ZERO },
+            hidden_until: if hides_past_values { self.node.storage().stats().appended } else { Lsn::ZERO },
             node: self.node.clone(),
             budget: self.requests.clone(),
             kinds: wanted.kinds.clone(),
@@ -175,11 +177,11 @@ impl Feed {
     /// `ShuttingDown`; `Behind` on a member that is not ready; `Unauthenticated` if the client's key was revoked.
     fn check(&self) -> Result<()> {
         let node = &self.node;
-        if node.settings().fsync == Fsync::Never {
+        if node.storage().settings().fsync == Fsync::Never {
             // Otherwise nothing would be durable before a log file is full.
-            node.request(node.barrier_now());
+            node.log().request(node.log().barrier_now());
         }
-        if node.is_closing() {
+        if node.monitor().is_closing() {
             return Err(Error::new(
                 Code::ShuttingDown,
                 "this server is shutting down: continue on another node",
@@ -189,7 +191,7 @@ impl Feed {
         if let Some(why) = &node.log().set_view().unready {
             return Err(Error::new(Code::Behind, format!("{why}; continue on another node, or later")));
         }
-        let sets = node.placement().map_or(0, |placement| placement.map.sets.len());
+        let sets = node.topology().placement().map_or(0, |placement| placement.map.sets.len());
         if self.of_all_sets && sets > 1 {
             let what = "another replica set has joined, and reports its changes itself: watch each set with &set=NUMBER";
             return Err(Error::new(Code::Misdirected, what));

@@ -24,17 +24,17 @@ pub(crate) use self::change::{Change, http_example, needs_restart, reload};
 use self::row::{AnyRow, Row, Scope};
 use super::redis::{are_letters, level_of, parse_save_rule, save_rule};
 use crate::{
-    config::{
-        memory::MemoryLimit,
-        units::{parse_bytes, parse_redis_bytes, parse_span},
-    },
+    error::{Error, Result},
     name,
     node::{
         Fsync, Node, Policy, Settings,
-        error::{Error, Result},
         key_rules::parse_prefixes,
         set_settings::NO_LIMIT,
         size_limits::{KEY_SIZE, SizeLimit, VALUE_SIZE},
+    },
+    settings::{
+        memory::MemoryLimit,
+        units::{parse_bytes, parse_redis_bytes, parse_span},
     },
 };
 
@@ -66,7 +66,7 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
                 c.limits.max_bytes.take()
             })
             .redis("maxmemory", |node, text| match parse_redis_bytes(text).ok_or_else(no_memory_value)? {
-                0 => Ok(node.stats().max_bytes.map(|_| NO_LIMIT)),
+                0 => Ok(node.storage().stats().max_bytes.map(|_| NO_LIMIT)),
                 max => max_memory(node, max),
             })
             .http("max_memory", json!("2GiB"), |node, value| {
@@ -189,12 +189,14 @@ fn policy(text: &str) -> Result<Option<String>> {
 }
 
 fn max_memory(node: &Node, max: u64) -> Result<Option<u64>> {
-    Settings { max_bytes: Some(max), ..node.settings().clone() }.validate().map_err(Error::from_engine)?;
+    Settings { max_bytes: Some(max), ..node.storage().settings().clone() }
+        .validate()
+        .map_err(Error::from_engine)?;
     Ok(Some(max))
 }
 
 fn fsync_interval(node: &Node, text: &str) -> Result<Option<Duration>> {
-    let settings = Settings { fsync_interval: parse_span(text)?, ..node.settings().clone() };
+    let settings = Settings { fsync_interval: parse_span(text)?, ..node.storage().settings().clone() };
     if settings.fsync != Fsync::Interval {
         let what = "there is an interval between syncs only in the mode interval";
         return Err(Error::invalid(format!("{what}, fsync={}", settings.fsync.as_str())));
@@ -211,7 +213,7 @@ fn log_level(text: &str) -> Result<Option<String>> {
 
 /// The level that a startup without `--log-level` would have.
 fn default_log_level() -> String {
-    let level = emberkeep_client::input::variable(name::ENV_LOG);
+    let level = emberkeep_client::internal::input::variable(name::ENV_LOG);
     level.and_then(|level| log_level(level.to_str()?).ok()?).unwrap_or_else(|| "info".to_owned())
 }
 

@@ -7,7 +7,10 @@
 //!
 //! Not here: where values come from (`cli::sources`).
 
+mod groups;
 pub(crate) mod live;
+pub(crate) mod log;
+pub(crate) mod memory;
 mod parts;
 pub(crate) mod redis;
 mod resolve;
@@ -15,12 +18,18 @@ mod row;
 mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod units;
 mod values;
 
-pub use self::table::Config;
+pub(crate) use self::groups::{AccessSettings, PeerSettings, TlsFiles};
 pub(crate) use self::{
+    groups::threads_on,
     parts::{Bind, RedisFiles, RedisServer, UserSettings},
     resolve::by_flag,
     table::ROWS,
     values::{FsyncFlag, Limit, parse_port},
+};
+pub use self::{
+    groups::{HttpSettings, RespSettings},
+    table::Config,
 };

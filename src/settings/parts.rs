@@ -28,7 +28,7 @@ pub(crate) struct Bind {
 
 impl Bind {
     /// Removes duplicates. An address that other machines reach comes first, so that checks need only the first one.
-    pub fn ordered(mut binds: Vec<Bind>) -> Vec<Bind> {
+    pub(crate) fn ordered(mut binds: Vec<Bind>) -> Vec<Bind> {
         binds.sort_by_key(|bind| (bind.address.is_loopback(), bind.address, bind.is_optional));
         binds.dedup_by_key(|bind| bind.address);
         binds

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{config::units::parse_redis_bytes, node::Node};
+use crate::{node::Node, settings::units::parse_redis_bytes};
 
 /// The values of `loglevel`, each with our level.
 const LOG_LEVELS: [(&str, &str); 5] =

@@ -6,21 +6,21 @@ use std::{
 };
 
 use clap::ArgMatches;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::{
     parts::{Bind, UserSettings},
     table::{Config, Inputs, ROWS, read},
 };
 use crate::{
-    config::{PeerSettings, RespSettings, TlsFiles, memory::MemoryLimit},
+    error::{Error, Result},
     name,
     node::{
         Fsync, Scope, Settings, TierSettings,
-        error::{Error, Result},
         role::TWO_ARE_NO_SET,
         set_settings::{DERIVED_PERCENT, NO_LIMIT, Values},
     },
+    settings::{PeerSettings, RespSettings, TlsFiles, memory::MemoryLimit},
 };
 
 /// The derived limit on a system that does not report its memory.

@@ -21,7 +21,7 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    pub fn heading(self) -> &'static str {
+    pub(crate) fn heading(self) -> &'static str {
         match self {
             Section::File => "Settings file",
             Section::Network => "Network",

@@ -19,7 +19,7 @@ use std::{
 };
 
 use clap::{ArgMatches, builder::PossibleValuesParser, value_parser};
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::{
     parts::{Bind, RedisServer, UserSettings},
@@ -28,12 +28,6 @@ use super::{
     values::*,
 };
 use crate::{
-    config::{
-        AccessSettings, HttpSettings, PeerSettings, RespSettings, TlsFiles,
-        log::LogSettings,
-        memory::MemoryLimit,
-        units::{parse_bytes, parse_span},
-    },
     name,
     node::{
         Fsync, Policy, Settings, TierSettings, key_rules::parse_prefix, replication::read_index::ReadLevel,
@@ -41,6 +35,12 @@ use crate::{
     },
     placement::autoscale::{Autoscale, parse_sets},
     replica_set::timing::Timing,
+    settings::{
+        AccessSettings, HttpSettings, PeerSettings, RespSettings, TlsFiles,
+        log::LogSettings,
+        memory::MemoryLimit,
+        units::{parse_bytes, parse_span},
+    },
 };
 
 /// Longer than a restart of a machine takes.

@@ -6,19 +6,19 @@ use clap::{
     ValueEnum,
     builder::{BoolValueParser, EnumValueParser, PathBufValueParser, StringValueParser},
 };
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::redis::{LETTERS, are_letters};
 use crate::{
-    config::{log::LogFormat, units},
+    error::{Error, Result},
     node::{
         Codec, Fsync,
-        error::{Error, Result},
         replication::read_index::ReadLevel,
         size_limits::{KEY_SIZE, VALUE_SIZE},
     },
     placement::zone_policy::parse_zone,
     replica_set::timing::Timing,
+    settings::{log::LogFormat, units},
 };
 
 /// The engine accepts less, but with the longest keys that the server accepts, such a segment could be too small for

@@ -8,7 +8,7 @@ use std::{
 use super::{kib_field, read};
 
 /// The type of the file system that a path is on, such as `ext4`; `None` if the system does not report it.
-pub fn file_system(path: &Path) -> Option<String> {
+pub(crate) fn file_system(path: &Path) -> Option<String> {
     file_system_of(&read(Path::new("/proc/self/mountinfo"))?, &path.canonicalize().ok()?)
 }
 
@@ -25,7 +25,7 @@ fn file_system_of(mounts: &str, path: &Path) -> Option<String> {
 }
 
 /// The swap space of the machine in bytes, and how much of it is in use; `None` if the system does not report it.
-pub fn swap() -> Option<(u64, u64)> {
+pub(crate) fn swap() -> Option<(u64, u64)> {
     swap_of(&read(Path::new("/proc/meminfo"))?)
 }
 
@@ -35,7 +35,7 @@ fn swap_of(meminfo: &str) -> Option<(u64, u64)> {
 }
 
 /// Whether the clock is synchronised; `None` if the system does not report it, as in most containers.
-pub fn is_clock_synchronised() -> Option<bool> {
+pub(crate) fn is_clock_synchronised() -> Option<bool> {
     if Path::new("/run/systemd/timesync/synchronized").exists() {
         return Some(true);
     }
@@ -50,7 +50,7 @@ pub fn is_clock_synchronised() -> Option<bool> {
 
 /// The process that listens on a port: its name and number. `None` if it is unknown: only root sees the processes of other
 /// users.
-pub fn listener(port: u16) -> Option<(String, u32)> {
+pub(crate) fn listener(port: u16) -> Option<(String, u32)> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| read(Path::new(table)).unwrap_or_default());
     let sockets: Vec<PathBuf> = tables
         .iter()

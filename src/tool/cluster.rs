@@ -1,6 +1,6 @@
 //! The requests of `cluster` to a running node: replica sets and their members.
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use hyper::Method;
 
 use super::{
@@ -10,22 +10,20 @@ use super::{
     zone_commands,
 };
 use crate::{
-    config::units::show_bytes,
-    node::{
-        error::{Error, Result},
-        upgrade::describe_format,
-    },
+    error::{Error, Result},
+    node::upgrade::describe_format,
     replies::{
         cluster::{Autoscale, Cluster, ListedNode, ListedSet, Member, SlotMove, Status},
         node::{AnyVerdict, Lag},
     },
+    settings::units::show_bytes,
 };
 
 /// The members of a node's replica set, as a table or as JSON, and whether every set takes writes.
 ///
 /// # Errors
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
-pub fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
+pub(crate) fn status(node: &Address, as_json: bool) -> Result<(String, bool)> {
     let reply = ask(node, Method::GET, "/cluster/status", None)?;
     let status: Status = match read(node, reply.clone()) {
         // A script may understand the reply of a later release.
@@ -141,7 +139,7 @@ fn sets(cluster: &Cluster) -> String {
 ///
 /// # Errors
 /// As [`status`].
-pub fn weigh(node: &Address, set: u16, weight: u32) -> Result<String> {
+pub(crate) fn weigh(node: &Address, set: u16, weight: u32) -> Result<String> {
     ask(node, Method::POST, &format!("/cluster/sets/{set}?weight={weight}"), None)?;
     Ok(match weight {
         0 => format!(
@@ -155,7 +153,7 @@ pub fn weigh(node: &Address, set: u16, weight: u32) -> Result<String> {
 ///
 /// # Errors
 /// As [`status`].
-pub fn forget(node: &Address, set: u16) -> Result<String> {
+pub(crate) fn forget(node: &Address, set: u16) -> Result<String> {
     ask(node, Method::DELETE, &format!("/cluster/sets/{set}"), None)?;
     Ok(format!("set {set} was removed from the cluster, and its entries are lost\n"))
 }
@@ -170,7 +168,7 @@ pub(crate) fn upgrade(node: &Address, version: u16) -> Result<String> {
 ///
 /// # Errors
 /// As [`status`].
-pub fn add(node: &Address, new: &Address) -> Result<String> {
+pub(crate) fn add(node: &Address, new: &Address) -> Result<String> {
     let status = change(node, Some(new), None)?;
     Ok(format!("{new} is a member of the replica set now: it has all data, and {}\n", vote_of(&status, new)))
 }
@@ -179,7 +177,7 @@ pub fn add(node: &Address, new: &Address) -> Result<String> {
 ///
 /// # Errors
 /// As [`status`].
-pub fn replace(node: &Address, name: &str, new: &Address) -> Result<String> {
+pub(crate) fn replace(node: &Address, name: &str, new: &Address) -> Result<String> {
     let status = change(node, Some(new), Some(plain(name)?))?;
     Ok(format!(
         "{new} has replaced {name} in the replica set: it has all data, and {}. Stop {name}\n",
@@ -197,7 +195,7 @@ fn vote_of(status: &Status, new: &Address) -> &'static str {
 ///
 /// # Errors
 /// As [`status`].
-pub fn transfer(node: &Address, name: &str) -> Result<String> {
+pub(crate) fn transfer(node: &Address, name: &str) -> Result<String> {
     ask(node, Method::POST, &format!("/cluster/primary?name={}", plain(name)?), None)?;
     Ok(format!("{name} is the primary now\n"))
 }
@@ -206,7 +204,7 @@ pub fn transfer(node: &Address, name: &str) -> Result<String> {
 ///
 /// # Errors
 /// As [`status`].
-pub fn remove(node: &Address, name: &str) -> Result<String> {
+pub(crate) fn remove(node: &Address, name: &str) -> Result<String> {
     change(node, None, Some(plain(name)?))?;
     Ok(format!("{name} was removed from the replica set: stop it\n"))
 }

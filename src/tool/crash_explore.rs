@@ -1,7 +1,7 @@
 //! Runs the crash laboratory of the engine on several threads, within limits of time and images. It cuts the power of simulated
 //! disks after every operation, and checks every image that the disk may then hold.
 //!
-//! The checks are in [`emberkeep_storage::lab`]; this file has the threads and the limits. A seed always gives the same
+//! The checks are in [`emberkeep_storage::internal::lab`]; this file has the threads and the limits. A seed always gives the same
 //! scenarios; how many of them a run reaches depends on the time.
 
 #![expect(clippy::disallowed_methods, reason = "it decides when to stop, in real time")]
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_storage::lab::{
+use emberkeep_storage::internal::lab::{
     check::Tally,
     explore::{self, Failure, describe},
     planted::Planted,
@@ -27,7 +27,7 @@ const SCENARIOS_MAX: u64 = 300;
 
 /// What to explore, and for how long.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Decides the scenarios.
     pub seed: u64,
     /// No scenario begins after this time.
@@ -40,7 +40,7 @@ pub struct Options {
 
 /// Results of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Explored {
+pub(crate) struct Explored {
     /// Scenarios that were explored.
     pub scenarios: u64,
     /// The images of all of them.
@@ -53,7 +53,7 @@ pub struct Explored {
 
 /// A broken promise.
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// The number of the scenario.
     pub scenario: u64,
     /// The failure as it was found.
@@ -69,14 +69,14 @@ impl Finding {
     }
 
     /// The failure, the short one, and its steps.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let steps = describe(&self.short.scenario);
         format!("BROKEN: {}\nmade short: {}\n{steps}", self.failure, self.short)
     }
 }
 
 /// Explores until time or images are used up, or a promise is broken. Calls `progress` after each scenario.
-pub fn run(options: Options, progress: &(dyn Fn(&Explored) + Sync)) -> Explored {
+pub(crate) fn run(options: Options, progress: &(dyn Fn(&Explored) + Sync)) -> Explored {
     let begun = Instant::now();
     let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let sum = Mutex::new(Explored::default());
@@ -157,7 +157,7 @@ pub(crate) fn try_replay(text: &str) -> Result<Tally, ReplayError> {
 
 /// Whether the laboratory finds a bug that is planted for it.
 #[derive(Clone, Debug)]
-pub struct Checked {
+pub(crate) struct Checked {
     /// The bug.
     pub planted: Planted,
     /// In which scenario it showed, counted from 1, and how; `None`: it was not found.
@@ -168,7 +168,7 @@ pub struct Checked {
 ///
 /// # Errors
 /// The failure of a scenario that breaks a promise although nothing is planted.
-pub fn self_check(seed: u64, progress: &dyn Fn(&Checked)) -> Result<Vec<Checked>, Box<Failure>> {
+pub(crate) fn self_check(seed: u64, progress: &dyn Fn(&Checked)) -> Result<Vec<Checked>, Box<Failure>> {
     let mut all = Vec::new();
     for planted in Planted::ALL {
         let found = silently(|| explore::find(planted, seed, SCENARIOS_MAX));

@@ -14,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{Client, empty};
-use emberkeep_storage::vfs::os::OsVfs;
+use emberkeep_client::internal::{Client, empty};
+use emberkeep_storage::internal::vfs::os::OsVfs;
 use futures_util::future::join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
@@ -26,11 +26,9 @@ use tokio::{
 
 use super::crash_test::server::{Server, peer_flags};
 use crate::{
+    directory::create_dirs,
+    error::{Code, Error, Result},
     name::header::MAP_ONLY,
-    node::{
-        directory::create_dirs,
-        error::{Code, Error, Result},
-    },
     replies::cluster::Status,
 };
 

@@ -2,16 +2,13 @@
 
 use std::{io, time::Duration};
 
-use emberkeep_client::{Address, Connection, http1::Reply};
+use emberkeep_client::internal::{Address, Connection, http1::Reply};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    node::{
-        Status,
-        error::{Code, Error, Result},
-        finding::Severity,
-    },
+    error::{Code, Error, Result},
+    node::{Status, finding::Severity},
     replies::node::{AnyVerdict, Check, Health, Problem},
 };
 
@@ -23,7 +20,7 @@ pub(super) const ENCRYPTED: &[u8] = b"This port is encrypted";
 
 /// The health of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// Whether the server is healthy, or ready if that was requested.
     pub is_healthy: bool,
     /// Each check: name, result, and a sentence.
@@ -35,7 +32,7 @@ pub struct Answer {
 ///
 /// # Errors
 /// `Io` if it cannot be reached, or does not answer within 5 s.
-pub fn ask(server: &Address, ready: bool) -> Result<Answer> {
+pub(crate) fn ask(server: &Address, ready: bool) -> Result<Answer> {
     let target = if ready { "/readyz?verbose" } else { "/health" };
     let request = |connection: io::Result<Connection>| connection?.request("GET", target, &[], b"");
     let mut reply = request(Connection::to(server, SILENCE_MAX));
@@ -57,7 +54,7 @@ pub fn ask(server: &Address, ready: bool) -> Result<Answer> {
 
 impl Answer {
     /// A line for each check.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let line = |(name, status, text): &(String, Status, String)| {
             let sign = match status {
                 Status::Ok => '+',
@@ -70,7 +67,7 @@ impl Answer {
     }
 
     /// The report as JSON, for programs.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let check = |(name, status, text): &(String, Status, String)| {
             let (ok, warns) = (*status != Status::Fail, *status == Status::Warn);
             (name.clone(), json!({ "ok": ok, "warns": warns, "text": text }))

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use hyper::Method;
 use serde_json::json;
 
 use super::node::{ask, read};
 use crate::{
-    node::error::{Error, Result},
+    error::{Error, Result},
     replies::node::{ApiKey, ApiKeys, CreatedKey},
 };
 
@@ -18,7 +18,7 @@ const TARGET: &str = "/v1/api-keys";
 ///
 /// # Errors
 /// `Io` if the node does not answer; `InvalidArgument` with its reply if it refuses.
-pub fn add(node: &Address, name: &str, role: &str, prefix: &str, databases: &[u16]) -> Result<String> {
+pub(crate) fn add(node: &Address, name: &str, role: &str, prefix: &str, databases: &[u16]) -> Result<String> {
     let wanted = json!({ "name": name, "role": role, "prefix": prefix, "databases": databases });
     let created: CreatedKey = read(node, ask(node, Method::POST, TARGET, Some(&wanted))?)?;
     Ok(format!("{}\n", created.key))
@@ -28,7 +28,7 @@ pub fn add(node: &Address, name: &str, role: &str, prefix: &str, databases: &[u1
 ///
 /// # Errors
 /// As [`add`].
-pub fn list(node: &Address, as_json: bool) -> Result<String> {
+pub(crate) fn list(node: &Address, as_json: bool) -> Result<String> {
     let reply = ask(node, Method::GET, TARGET, None)?;
     if as_json {
         return Ok(format!("{reply:#}\n"));
@@ -57,7 +57,7 @@ pub fn list(node: &Address, as_json: bool) -> Result<String> {
 ///
 /// # Errors
 /// As [`add`].
-pub fn revoke(node: &Address, name: &str) -> Result<String> {
+pub(crate) fn revoke(node: &Address, name: &str) -> Result<String> {
     // Other characters could lead to another path.
     if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
         return Err(Error::invalid(format!(

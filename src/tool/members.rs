@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use hyper::Method;
 use serde_json::Value;
 
@@ -19,7 +19,7 @@ use super::{
     waiting::show_until,
 };
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     replies::cluster::{Member, Status},
 };
 

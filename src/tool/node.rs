@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use emberkeep_client::{Address, Client, empty, full};
+use emberkeep_client::internal::{Address, Client, empty, full};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, header};
 use serde::de::DeserializeOwned;
@@ -10,13 +10,13 @@ use serde_json::Value;
 
 use super::import::{address::Address as RedisAddress, connection::Connection};
 use crate::{
-    config::units::{show_bytes, show_span},
+    error::{Code, Error, Result},
     name,
-    node::error::{Code, Error, Result},
     replies::{
         cluster::Status,
         node::{Lag, Problem, Promotion, Replication},
     },
+    settings::units::{show_bytes, show_span},
 };
 
 /// The longest reply that is read.
@@ -26,7 +26,7 @@ const REPLY_LEN_MAX: usize = 16 << 20;
 ///
 /// # Errors
 /// `Io` if it does not answer; `InvalidArgument` with its reply if it refuses.
-pub fn promote(node: &Address, is_forced: bool) -> Result<String> {
+pub(crate) fn promote(node: &Address, is_forced: bool) -> Result<String> {
     let target = if is_forced { "/v1/promote/force" } else { "/v1/promote" };
     let reply: Promotion = ask_for(node, Method::POST, target)?;
     let position = reply.position.as_deref().unwrap_or("unknown");
@@ -69,7 +69,7 @@ pub(crate) fn redis_port(node: &Address) -> Result<RedisAddress> {
 ///
 /// # Errors
 /// As [`promote`].
-pub fn replication(node: &Address, as_json: bool) -> Result<String> {
+pub(crate) fn replication(node: &Address, as_json: bool) -> Result<String> {
     let reply = ask(node, Method::GET, "/v1/replication", None)?;
     if as_json {
         return Ok(format!("{reply:#}\n"));

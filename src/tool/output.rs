@@ -2,9 +2,9 @@
 
 use std::{ffi::OsString, fs, io, path::Path, process};
 
-use emberkeep_storage::vfs::os::OsVfs;
+use emberkeep_storage::internal::vfs::os::OsVfs;
 
-use crate::node::{
+use crate::{
     directory::create_dirs,
     error::{Code, Error, Result},
     export::NewFile,

@@ -8,7 +8,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::{config::units::show_bytes, name};
+use crate::{name, settings::units::show_bytes};
 
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
@@ -27,14 +27,14 @@ pub(crate) struct Bar {
 }
 
 impl Bar {
-    pub fn new(unit: Unit, is_quiet: bool) -> Bar {
+    pub(crate) fn new(unit: Unit, is_quiet: bool) -> Bar {
         let is_drawn = !is_quiet && io::stderr().is_terminal();
         let bar = if is_drawn { ProgressBar::no_length() } else { ProgressBar::hidden() };
         Bar { bar, unit, line_at: Cell::new((!is_quiet && !is_drawn).then_some(Duration::ZERO)) }
     }
 
     /// Begins a part of the work, of which `done` is done already.
-    pub fn stage(&self, what: &str, done: u64, total: Option<u64>) {
+    pub(crate) fn stage(&self, what: &str, done: u64, total: Option<u64>) {
         let template = match (self.unit, total) {
             (Unit::Bytes, Some(_)) => "{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left",
             (Unit::Bytes, None) => "{spinner} {msg}: {bytes}",
@@ -52,7 +52,7 @@ impl Bar {
         }
     }
 
-    pub fn at(&self, done: u64) {
+    pub(crate) fn at(&self, done: u64) {
         let bar = &self.bar;
         bar.set_position(done);
         if self.line_at.get().is_some_and(|at| bar.elapsed() >= at + LINE_EVERY) {
@@ -68,7 +68,7 @@ impl Bar {
     }
 
     /// Reports the progress of a read whose total length only the reader knows.
-    pub fn reading(&self, done: u64, total: u64) {
+    pub(crate) fn reading(&self, done: u64, total: u64) {
         if self.bar.length() != Some(total) {
             self.stage("reading", done, Some(total));
         }
@@ -76,7 +76,7 @@ impl Bar {
     }
 
     /// Reports an event, on a line of its own.
-    pub fn say(&self, text: &str) {
+    pub(crate) fn say(&self, text: &str) {
         self.bar.suspend(|| say(text));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::mpsc, thread, time::Duration};
 
-use emberkeep_client::{Address, Connection};
+use emberkeep_client::internal::{Address, Connection};
 use hyper::Method;
 
 use super::{
@@ -11,15 +11,13 @@ use super::{
     progress::say,
 };
 use crate::{
-    config::units::show_bytes,
-    node::{
-        error::{Code, Error, Result},
-        finding::{Finding, Severity},
-    },
+    error::{Code, Error, Result},
+    node::finding::{Finding, Severity},
     replies::{
         node::{AnyVerdict, Health},
         overview::{NodeRow, Overview, SetRows, Totals},
     },
+    settings::units::show_bytes,
 };
 
 const ANSWER_MAX: Duration = Duration::from_secs(10);

@@ -53,7 +53,7 @@ pub struct Bar {
 
 /// One line through points `(nines, microseconds)`.
 #[derive(Clone, Debug)]
-pub struct Curve {
+pub(crate) struct Curve {
     /// Its name in the legend.
     pub name: String,
     /// From left to right.
@@ -94,7 +94,7 @@ pub fn bars(head: Head<'_>, bars: &[Bar], line: Option<f64>) -> String {
 }
 
 /// Latencies by percentile, on logarithmic axes.
-pub fn curves(head: &str, under: &str, curves: &[Curve]) -> String {
+pub(crate) fn curves(head: &str, under: &str, curves: &[Curve]) -> String {
     let mut out = begin(Head { title: head, head, under }, 400);
     let all = || curves.iter().flat_map(|curve| &curve.points);
     let (low, high) =

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::{node::ask_status, progress::say};
-use crate::{config::units::show_bytes, node::operations::Operation};
+use crate::{node::operations::Operation, settings::units::show_bytes};
 
 /// How often a waiting tool reads and shows the status.
 const SHOW_EVERY: Duration = Duration::from_secs(2);

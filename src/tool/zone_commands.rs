@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, thread, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::UnixMillis;
 use hyper::Method;
 use tokio::time::Instant;
@@ -13,14 +13,12 @@ use super::{
     waiting::with_progress,
 };
 use crate::{
-    config::units::show_bytes,
-    node::{
-        date,
-        error::{Code, Error, Result},
-        operations::Kind,
-    },
+    date,
+    error::{Code, Error, Result},
+    node::operations::Kind,
     placement::zone_policy::ZonePolicy,
     replies::cluster::{ListedNode, Member, Recovery, Seat, SeatLag, SetReport, Status, Zones},
+    settings::units::show_bytes,
 };
 
 const POLL: Duration = Duration::from_millis(200);

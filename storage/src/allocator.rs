@@ -31,7 +31,7 @@ const PAGE_LEN: usize = 4096;
 /// An allocation of at least this many bytes gets a mapping of its own, in whole pages. A lower
 /// threshold would waste too much of a page, a higher one would leave too much to the heap. With pages
 /// above 4 KiB, [`tune`] sets a higher threshold.
-pub const MAPPED_MIN: usize = 16 << 10;
+pub(crate) const MAPPED_MIN: usize = 16 << 10;
 
 /// The threshold for mappings on this machine.
 ///

@@ -112,7 +112,7 @@ impl Moment {
 /// The time of one run: the wall clock at its start, advanced by the monotonic clock. A replica continues the time of
 /// its primary instead.
 #[derive(Debug)]
-pub struct Timeline {
+pub(crate) struct Timeline {
     clock: Arc<dyn Clock>,
     /// In milliseconds since 1970.
     start_wall: AtomicU64,
@@ -158,7 +158,7 @@ impl Clone for Timeline {
 impl Timeline {
     /// Starts at the wall clock, or at `floor` if that is later: time never goes back behind the last
     /// time in the log.
-    pub fn start(clock: Arc<dyn Clock>, floor: UnixMillis) -> Self {
+    pub(crate) fn start(clock: Arc<dyn Clock>, floor: UnixMillis) -> Self {
         let (wall, start_monotonic) = read_together(&*clock);
         Timeline {
             clock,
@@ -171,14 +171,14 @@ impl Timeline {
     }
 
     /// Now. Never goes back within a run, unless it is [set](Self::set), or rewound during startup.
-    pub fn now(&self) -> UnixMillis {
+    pub(crate) fn now(&self) -> UnixMillis {
         let start = UnixMillis(self.start_wall.load(Ordering::Relaxed));
         start.after(self.monotonic().saturating_sub(self.start_monotonic))
     }
 
     /// Takes the time of another node from a report that is at most `age_max` old. Clamps this time to
     /// `reported..=reported + age_max`.
-    pub fn set(&self, reported: UnixMillis, age_max: Duration) {
+    pub(crate) fn set(&self, reported: UnixMillis, age_max: Duration) {
         let elapsed = self.monotonic().saturating_sub(self.start_monotonic).as_millis() as u64;
         self.start_wall.fetch_max(reported.0.saturating_sub(elapsed), Ordering::Relaxed);
         self.start_wall.fetch_min(reported.after(age_max).0.saturating_sub(elapsed), Ordering::Relaxed);
@@ -205,7 +205,7 @@ impl Timeline {
 
     /// Reads this time and the system clock. The difference stays the same until one of the clocks was
     /// evidently set: a deadline that is converted now and back later is the same instant.
-    pub fn moment(&self) -> Moment {
+    pub(crate) fn moment(&self) -> Moment {
         let mut ahead_ms = self.ahead_ms.load(Ordering::Relaxed);
         let mut engine_now = self.now();
         for _ in 0..READ_ATTEMPTS {
@@ -225,7 +225,7 @@ impl Timeline {
     }
 
     /// The monotonic clock itself, for measuring spans.
-    pub fn monotonic(&self) -> Duration {
+    pub(crate) fn monotonic(&self) -> Duration {
         self.clock.monotonic()
     }
 }

@@ -51,11 +51,11 @@ pub enum ErrorKind {
     Conflict,
     /// The key holds another type than the operation needs.
     WrongType,
-    /// The value is in the tier: [load](crate::Engine::load) or [pin](crate::Pins) it, and repeat the call.
+    /// The value is in the tier: [load](crate::Engine::load) or [pin](crate::internal::Pins) it, and repeat the call.
     Cold,
     /// The disk of the tier hangs. Nothing was changed; retry later.
     TierUnavailable,
-    /// Only an [import](crate::Share::is_importing) may write.
+    /// Only an [import](crate::internal::Share::is_importing) may write.
     Importing,
 }
 

@@ -51,7 +51,7 @@ use crate::{
         file_name::{self, SET_DIR, SET_STATES},
         ledger::{
             ENTRY_LEN_MAX, LEDGER_HEADER_LEN, LedgerHeader, RECORD_ALIGN, RECORD_SLACK_BYTES, RecordHeader,
-            SEGMENT_BYTES, STATE_LEN_MAX, State, borrowed_record_len, decode_record, encode_borrowed_record,
+            SEGMENT_BYTES, STATE_LEN_MAX, State, decode_record, encode_borrowed_record, record_len,
             reserve_len,
         },
     },
@@ -357,7 +357,7 @@ impl Ledger {
 
     /// Writes one record, which replaces all entries from `first` on.
     fn write(&mut self, first: u64, entries: &[EntryRef<'_>]) -> Result<()> {
-        let len = borrowed_record_len(entries);
+        let len = record_len(entries);
         let room =
             self.segments.back().map_or(0, |segment| segment.len.saturating_sub(self.state.end.offset));
         let needs_segment = self.active.is_none() || len > room;
@@ -368,7 +368,7 @@ impl Ledger {
 
     /// Writes the record to a new segment, else to the active one.
     fn write_to(&mut self, spare: Option<Spare>, first: u64, entries: &[EntryRef<'_>]) -> Result<()> {
-        let (salt, len) = (self.state.salt, borrowed_record_len(entries));
+        let (salt, len) = (self.state.salt, record_len(entries));
         let (file, at, mut bytes, begun) = match spare {
             None => (self.active.clone().expect("it has room"), self.state.end, Vec::new(), None),
             Some(spare) => {

@@ -6,7 +6,9 @@
 //! every write that was acknowledged as durable.
 //!
 //! Not here: HTTP, protocols and async runtimes. A [`Commit`] is a plain future, and a thread can
-//! block on it. Imports point down:
+//! block on it. The hidden module `internal` and the hidden methods of [`Engine`] serve the server, and promise nothing.
+//!
+//! Imports point down:
 //!
 //! ```text
 //! engine  offline                       the public handle; tools for a directory at rest
@@ -19,114 +21,59 @@
 //! lsn  error  settings  allocator  histogram
 //! ```
 
+#![warn(unreachable_pub)]
+
 mod agreement;
-pub mod allocator;
-pub mod clock;
+mod allocator;
+mod clock;
 mod collection;
-pub mod compress;
-pub mod engine;
-pub mod error;
+mod compress;
+mod engine;
+mod error;
 pub mod evict;
-pub mod format;
-pub mod halt;
-pub mod histogram;
-pub mod index;
+mod format;
+mod halt;
+mod histogram;
+mod index;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(any(test, feature = "sim"))]
-pub mod lab;
-pub mod ledger;
-pub mod limits;
+mod lab;
+mod ledger;
+mod limits;
 mod lock;
-pub mod lsn;
-pub mod manifest;
-pub mod offline;
+mod lsn;
+mod manifest;
+mod offline;
 mod prefetch;
-pub mod quarantine;
-pub mod random;
-pub mod settings;
+mod quarantine;
+mod random;
+mod settings;
 #[cfg(any(test, feature = "sim"))]
-pub mod sim;
-pub mod snapshot;
+mod sim;
+mod snapshot;
 mod sync;
 #[cfg(test)]
 mod tests;
 mod tier;
-pub mod vfs;
-pub mod wal;
-pub mod watermark;
-
-/// The parts of a stream.
-pub mod stream {
-    pub use crate::{
-        collection::Stream,
-        format::stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
-    };
-}
-
-/// A second path to the inner parts, for tests, fuzzing and benchmarks.
-#[cfg(any(test, feature = "sim"))]
-pub mod inner {
-    /// The layouts of all files.
-    pub mod format {
-        pub use crate::format::*;
-    }
-    /// How a log stops for good.
-    pub mod halt {
-        pub use crate::halt::*;
-    }
-    /// The MANIFEST on the disk.
-    pub mod manifest {
-        pub use crate::manifest::*;
-    }
-    /// Random numbers from a seed.
-    pub mod random {
-        pub use crate::random::*;
-    }
-    /// Snapshot files.
-    pub mod snapshot {
-        pub use crate::snapshot::*;
-    }
-    /// The log.
-    pub mod wal {
-        pub use crate::wal::*;
-    }
-    /// How far the log is written and durable, and its waiters.
-    pub mod watermark {
-        pub use crate::watermark::*;
-    }
-}
+mod vfs;
+mod wal;
+mod watermark;
 
 pub use crate::{
-    agreement::{Agree, unconfirmed},
-    clock::{Clock, Moment, SystemClock, UnixMillis},
+    clock::{Clock, UnixMillis},
     collection::{Collection, Elements},
-    compress::{CodecStats, CompressionStats},
     engine::{
-        Aborted, About, AckBarrier, Action, ActionOutcome, Archive, ArchivedSnapshot, Background, BatchOp,
-        BatchOutcome, Change, ChangePlace, ChangeReader, CheckpointReport, Chosen, Commit, Committed,
-        Components, Condition, Config, Cursor, DataSet, DeleteOutcome, Editor, Engine, Entry, Expiry,
-        Explanation, FrozenView, Gate, Incr, IncrOutcome, LogHold, MaySync, MustFit, NewValue, OnRemoval,
-        OpenOptions, Outgoing, PATCHED_LEN_MIN, Pins, PointInTime, Prediction, Prepared, Progress,
-        PutOutcome, Ready, RecoveryReport, Restart, Role, ScanPage, ScrubStats, SnapshotCopy, SnapshotSource,
-        Span, Stats, StringView, TierStats, TouchOutcome, Transaction, Value, Waiter, Watch, What, Write,
-        WritesSince, hit_keys,
+        Aborted, AckBarrier, Action, ActionOutcome, Background, BatchOp, BatchOutcome, Commit, Components,
+        Condition, Cursor, DeleteOutcome, Editor, Engine, Entry, Expiry, Incr, IncrOutcome, PutOutcome,
+        ScanPage, Stats, TouchOutcome, Transaction, Value, Write,
     },
     error::{Error, ErrorKind, Result},
     evict::PolicyFactory,
     format::{
         collection::{DataType, Element},
-        file_name::{ORIGIN_FILE, ROLE_FILE},
         op::Key,
-        payload::{Limit, Reason},
-    },
-    halt::Halted,
-    index::miniature::MEMORY_FACTORS,
-    index::{
-        observer::{Effect, Observed, Observer},
-        share::{Share, ShareOf},
     },
     lsn::Lsn,
-    manifest::holds_data,
-    settings::{Codec, Eviction, Fsync, Level, Scope, Settings},
-    tier::{TierSettings, readers::COLD_READ_TIMEOUT},
-    wal::reader::{LogReader, Position},
+    settings::{Codec, Eviction, Fsync, Level, Settings},
 };

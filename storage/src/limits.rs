@@ -7,13 +7,13 @@ pub const VALUE_LEN_MAX: usize = 512 << 20;
 /// The fixed margins of memory and disk allow for entries up to this size: a value of the default maximum, with its key.
 pub(crate) const USUAL_ENTRY_BYTES_MAX: u64 = 17 << 20;
 /// The longest content type in bytes.
-pub const CONTENT_TYPE_LEN_MAX: usize = 255;
+pub(crate) const CONTENT_TYPE_LEN_MAX: usize = 255;
 /// The longest configuration of a data set in bytes. The MANIFEST holds it too.
 pub const CONFIG_LEN_MAX: usize = 256 << 10;
 /// The largest segment that can be set.
-pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
+pub(crate) const SEGMENT_LEN_MAX: u64 = 1 << 30;
 /// The largest staging buffer that can be set.
-pub const STAGING_LEN_MAX: u64 = 1 << 30;
+pub(crate) const STAGING_LEN_MAX: u64 = 1 << 30;
 
 /// The staging buffer of the server, which has no setting for it.
 pub(crate) const STAGING_LEN_DEFAULT: u64 = 16 << 20;

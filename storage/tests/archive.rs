@@ -3,9 +3,12 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use emberkeep_storage::{
-    Archive, Engine, ErrorKind, Fsync, Lsn, PointInTime, Settings, UnixMillis,
-    inner::random::Random,
-    sim::{choice::Choice, disk::SimDisk},
+    Engine, ErrorKind, Fsync, Lsn, Settings, UnixMillis,
+    internal::{
+        Archive, PointInTime,
+        random::Random,
+        sim::{choice::Choice, disk::SimDisk},
+    },
 };
 
 use crate::{

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use emberkeep_storage::{
-    Action, BatchOp, Change, ChangePlace, Condition, Engine, Expiry, Fsync, Limit, Reason, Settings, What,
-    Write, WritesSince,
+    Action, BatchOp, Condition, Engine, Expiry, Fsync, Settings, Write,
+    internal::{Change, ChangePlace, Limit, Reason, What, WritesSince},
 };
 
 use crate::lab::{Lab, small};

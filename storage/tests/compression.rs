@@ -3,10 +3,13 @@
 
 use emberkeep_storage::{
     Action, ActionOutcome, BatchOp, BatchOutcome, Codec, Condition, Engine, ErrorKind, Expiry, Fsync, Incr,
-    IncrOutcome, PutOutcome, Settings, Write, compress,
-    inner::format::{op::Op, payload::Payload},
-    offline::walk::walk,
-    sim::choice::Choice,
+    IncrOutcome, PutOutcome, Settings, Write,
+    internal::{
+        compress,
+        format::{op::Op, payload::Payload},
+        offline::walk::walk,
+        sim::choice::Choice,
+    },
 };
 
 use crate::lab::{Lab, small};
@@ -159,7 +162,7 @@ fn the_log_holds_the_stored_bytes_with_codec_and_length() {
     let engine = lab.open().unwrap();
     put(&engine, "k", &text(1, 3000));
     engine.close().unwrap();
-    let directory = emberkeep_storage::offline::Directory::open(
+    let directory = emberkeep_storage::internal::offline::Directory::open(
         std::sync::Arc::new(lab.disk.clone()),
         crate::lab::DIR.as_ref(),
     )

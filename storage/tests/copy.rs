@@ -8,14 +8,16 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Components, Condition, Engine, ErrorKind, Eviction, Fsync, Position, Settings, SnapshotCopy,
-    SnapshotSource, Write,
-    inner::random::Random,
-    sim::{
-        around::{Around, wrap},
-        disk::SimDisk,
+    Components, Condition, Engine, ErrorKind, Eviction, Fsync, Settings, Write,
+    internal::{
+        Position, SnapshotCopy, SnapshotSource,
+        random::Random,
+        sim::{
+            around::{Around, wrap},
+            disk::SimDisk,
+        },
+        vfs::File,
     },
-    vfs::File,
 };
 
 use crate::{

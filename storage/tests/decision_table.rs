@@ -7,9 +7,10 @@
 use std::path::{Path, PathBuf};
 
 use emberkeep_storage::{
-    Condition, Engine, Error, ErrorKind, Fsync, RecoveryReport, Write,
-    error::Place,
-    inner::{
+    Condition, Engine, Error, ErrorKind, Fsync, Write,
+    internal::{
+        RecoveryReport,
+        error::Place,
         format::{
             FORMAT_VERSION, FORMAT_VERSION_LATEST,
             checksum::{Salt, crc32},
@@ -18,14 +19,14 @@ use emberkeep_storage::{
             payload::MARK_LEN,
             segment::{SEGMENT_HEADER_LEN, SegmentHeader},
         },
+        sim::{
+            clock::SimClock,
+            disk::SimDisk,
+            faults::{Call, Effect, Errno, Fault},
+        },
+        vfs::Vfs,
         wal::read::{Chain, Scan},
     },
-    sim::{
-        clock::SimClock,
-        disk::SimDisk,
-        faults::{Call, Effect, Errno, Fault},
-    },
-    vfs::Vfs,
 };
 
 use crate::lab::{DIR, Lab, Tree, Values, same_tree, small, tree, values};

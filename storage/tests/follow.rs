@@ -4,19 +4,20 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use emberkeep_storage::{
-    Action, Background, BatchOp, Components, Condition, Engine, ErrorKind, Expiry, Fsync, Key, LogReader,
-    Position, Settings, UnixMillis, Write,
-    inner::{
+    Action, Background, BatchOp, Components, Condition, Engine, ErrorKind, Expiry, Fsync, Key, Settings,
+    UnixMillis, Write,
+    internal::{
+        LogReader, Position,
         format::{
             checksum::{Salt, crc32},
             frame::{Header, Kind},
             payload::Mark,
         },
+        lsn::LogPosition,
+        offline::Directory,
         random::Random,
+        sim::{choice::Choice, clock::SimClock, disk::SimDisk},
     },
-    lsn::LogPosition,
-    offline::Directory,
-    sim::{choice::Choice, clock::SimClock, disk::SimDisk},
 };
 
 use crate::lab::{DIR, Lab, seed_bytes, seeds, small, values};

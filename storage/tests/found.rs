@@ -8,7 +8,7 @@ use std::{
 
 use emberkeep_storage::{
     Action, BatchOp, BatchOutcome, Condition, ErrorKind, Expiry, Fsync, Key, Settings, UnixMillis, Write,
-    inner::{
+    internal::{
         format::{
             checksum::crc32,
             frame::{Header, Kind, disk_len},
@@ -16,11 +16,11 @@ use emberkeep_storage::{
             payload::RunStart,
             segment::{SEGMENT_HEADER_LEN, SegmentHeader},
         },
+        offline::repair::{Assessment, Exclusive},
+        sim::faults::{Call, Effect, Errno, Fault},
+        vfs::Vfs,
         wal::read::{Chain, Scan},
     },
-    offline::repair::{Assessment, Exclusive},
-    sim::faults::{Call, Effect, Errno, Fault},
-    vfs::Vfs,
 };
 
 use crate::lab::{DIR, Lab, small};

@@ -18,8 +18,8 @@ use std::{
 };
 
 use emberkeep_storage::{
-    ErrorKind, Fsync, Key, Settings, UnixMillis,
-    inner::{
+    ErrorKind, Fsync, Key, Lsn, Settings, UnixMillis,
+    internal::{
         format::{
             checksum::{Salt, crc32},
             frame::{Frame, Header, Kind, disk_len},
@@ -35,12 +35,12 @@ use emberkeep_storage::{
                 SnapshotFooter, SnapshotHeader, decode_entries,
             },
         },
+        ledger::{Entry, Ledger, Place},
+        lsn::LogPosition,
+        sim::{clock::SimClock, disk::SimDisk},
+        vfs::Vfs,
         wal::read::{Chain, Scan},
     },
-    ledger::{Entry, Ledger, Place},
-    lsn::{LogPosition, Lsn},
-    sim::{clock::SimClock, disk::SimDisk},
-    vfs::Vfs,
 };
 
 use crate::lab::{DIR, Lab, same_tree, small, tree};
@@ -175,7 +175,7 @@ impl<'a> Said<'a> {
         let kind = match self {
             Said::Op(op) => {
                 op.encode(&mut out);
-                emberkeep_storage::inner::format::payload::op_kind(op)
+                emberkeep_storage::internal::format::payload::op_kind(op)
             }
             Said::Txn(ops) => {
                 encode_txn(ops, &mut out);

@@ -8,8 +8,8 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Agree, Condition, Engine, ErrorKind, Fsync, Lsn, Result, Write, inner::random::Random,
-    sim::choice::Choice, unconfirmed,
+    Condition, Engine, ErrorKind, Fsync, Lsn, Result, Write,
+    internal::{Agree, random::Random, sim::choice::Choice, unconfirmed},
 };
 
 use crate::{

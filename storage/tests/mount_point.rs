@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use emberkeep_storage::{Archive, Fsync, PointInTime, Position, Write, ledger::Ledger};
+use emberkeep_storage::{
+    Fsync, Write,
+    internal::{Archive, PointInTime, Position, ledger::Ledger},
+};
 
 use crate::lab::{DIR, Lab, small, values};
 

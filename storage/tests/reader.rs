@@ -4,13 +4,14 @@
 use std::{ops::ControlFlow, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_storage::{
-    Components, Engine, ErrorKind, Fsync, Key, LogReader, Lsn, Position, Settings, Write,
-    inner::{
+    Components, Engine, ErrorKind, Fsync, Key, Lsn, Settings, Write,
+    internal::{
+        LogReader, Position,
         format::{checksum::Salt, frame},
+        offline::{Directory, Op, Payload, walk::walk},
         random::Random,
+        sim::disk::SimDisk,
     },
-    offline::{Directory, Op, Payload, walk::walk},
-    sim::disk::SimDisk,
 };
 
 use crate::lab::{DIR, Lab, seed_bytes, seeds, small};
@@ -34,7 +35,7 @@ fn directory(disk: &SimDisk) -> Directory {
 /// The frames that the files hold: LSN and checksum of each, without Marks.
 fn on_disk(disk: &SimDisk) -> Vec<(u64, u32)> {
     let mut frames = Vec::new();
-    let mut take = |seen: &emberkeep_storage::offline::walk::Seen<'_>| {
+    let mut take = |seen: &emberkeep_storage::internal::offline::walk::Seen<'_>| {
         if seen.frame.header.kind.is_replicated() {
             frames.push((seen.frame.header.lsn, seen.frame.header_crc));
         }

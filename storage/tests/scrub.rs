@@ -3,13 +3,16 @@
 use std::{path::PathBuf, time::Duration};
 
 use emberkeep_storage::{
-    Engine, ErrorKind, Fsync, Settings, SnapshotCopy, Write,
-    inner::random::Random,
-    sim::{
-        choice::Choice,
-        faults::{Call, Effect, Errno, Fault},
+    Engine, ErrorKind, Fsync, Settings, Write,
+    internal::{
+        SnapshotCopy,
+        random::Random,
+        sim::{
+            choice::Choice,
+            faults::{Call, Effect, Errno, Fault},
+        },
+        vfs::{OpenMode, Vfs},
     },
-    vfs::{OpenMode, Vfs},
 };
 
 use crate::lab::{Lab, Values, small, values};

@@ -34,21 +34,22 @@ use std::{
 
 use emberkeep_storage::{
     AckBarrier, Background, Commit, Components, Condition, DeleteOutcome, Engine, ErrorKind, Expiry, Fsync,
-    Gate, Level, Lsn, MaySync, PutOutcome, Result, Settings, TouchOutcome, UnixMillis, Write,
-    inner::{
+    Level, Lsn, PutOutcome, Result, Settings, TouchOutcome, UnixMillis, Write,
+    internal::{
+        Gate, MaySync,
         format::{
             frame,
             op::Op,
             payload::{self, Payload},
             segment::{SEGMENT_HEADER_LEN, SegmentHeader},
         },
+        sim::{
+            choice::Choice,
+            clock::SimClock,
+            disk::SimDisk,
+            faults::{Call, Effect, Errno, Fault},
+        },
         watermark::Watermark,
-    },
-    sim::{
-        choice::Choice,
-        clock::SimClock,
-        disk::SimDisk,
-        faults::{Call, Effect, Errno, Fault},
     },
 };
 use shuttle::{
@@ -642,7 +643,7 @@ fn let_others_run() {
 }
 
 /// Every second time the waiter commits inline, else it sleeps until the committer wakes it.
-fn acknowledged<T: Unpin>(commit: Commit<T>) -> Result<emberkeep_storage::Committed<T>> {
+fn acknowledged<T: Unpin>(commit: Commit<T>) -> Result<emberkeep_storage::internal::Committed<T>> {
     if thread_rng().gen_bool(0.5) { commit.wait() } else { block_on(commit) }
 }
 

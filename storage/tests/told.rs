@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{Engine, Expiry, Fsync, Key, Reason, Settings, Write};
+use emberkeep_storage::{Engine, Expiry, Fsync, Key, Settings, Write, internal::Reason};
 
 use crate::lab::{Lab, small};
 

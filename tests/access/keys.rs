@@ -1,8 +1,8 @@
 //! API keys: what they allow, that they survive a crash, and that a revoked one stops working at once.
 
-use emberkeep::replication::record::PROTOCOL;
-use emberkeep_client::resp::Value;
-use emberkeep_storage::format::FORMAT_VERSION_LATEST;
+use emberkeep::internal::replication::record::PROTOCOL;
+use emberkeep_client::internal::resp::Value;
+use emberkeep_storage::internal::format::FORMAT_VERSION_LATEST;
 
 use super::{add, ask, request_as, run_as, with_key};
 use crate::support::{

@@ -9,7 +9,7 @@ mod tls;
 mod user_settings;
 pub mod users;
 
-use emberkeep_client::{http1::Reply, resp::Value};
+use emberkeep_client::internal::{http1::Reply, resp::Value};
 
 use crate::support::{Node, Run, client::Connection, security::ADMIN_KEY};
 

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use emberkeep_client::resp::Value;
+use emberkeep_client::internal::resp::Value;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use crate::support::{Endpoint, Node, Run, Security, Site, wait::eventually};

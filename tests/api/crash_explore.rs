@@ -1,7 +1,7 @@
 //! `emberkeep crash-explore` and `crash-test --self-check`: output and exit codes.
 
-use emberkeep::tool::crash_explore;
-use emberkeep_storage::lab::planted::Planted;
+use emberkeep::internal::tool::crash_explore;
+use emberkeep_storage::internal::lab::planted::Planted;
 use serde_json::Value;
 
 use crate::support::{Run, Site};

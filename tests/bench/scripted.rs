@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-use emberkeep_client::{Connection, resp::Value};
+use emberkeep_client::internal::{Connection, resp::Value};
 
 use crate::support::wire::ValueExt;
 

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::replica_set::link::Link;
+use emberkeep::internal::replica_set::link::Link;
 use emberkeep_storage::{Components, Engine, Settings};
 use serde_json::{Value, json};
 

@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-use emberkeep_storage::format::FORMAT_VERSION_LATEST;
+use emberkeep_storage::internal::format::FORMAT_VERSION_LATEST;
 
 use super::{
     members::{add, start_spare},

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use emberkeep::{
+use emberkeep::internal::{
     node::Fsync,
     tool::crash_test::{self, Machine, Network, Options, ReplicaSet, random::Random},
 };

@@ -4,7 +4,7 @@
 
 use std::{path::Path, time::Duration};
 
-use emberkeep::{
+use emberkeep::internal::{
     node::Fsync,
     tool::crash_test::{self, Options, ReplicaSet, Verdict},
 };

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use crate::support::{Book, ReplyExt, book::noise, client::Reply, endpoint::Http};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{Components, clock::Clock, sim::clock::SimClock};
+use emberkeep_storage::{Clock, Components, internal::sim::clock::SimClock};
 
 use super::fixture::Server;
 

@@ -1,6 +1,6 @@
 //! `/v1/config`, and the answers of a full cache without eviction.
 
-use emberkeep::node::Eviction;
+use emberkeep::internal::node::Eviction;
 
 use super::fixture::Server;
 

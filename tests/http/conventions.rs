@@ -2,7 +2,7 @@
 
 use std::{net::TcpListener, sync::Arc, thread, time::Duration};
 
-use emberkeep::{config::HttpSettings, http::serve_recovering};
+use emberkeep::internal::{http::serve_recovering, settings::HttpSettings};
 use serde_json::Value;
 
 use super::fixture::{Client, Server};

@@ -12,8 +12,10 @@ use std::{
 
 use emberkeep_storage::{
     Components,
-    sim::around::{Around, wrap},
-    vfs::File,
+    internal::{
+        sim::around::{Around, wrap},
+        vfs::File,
+    },
 };
 
 use super::fixture::Server;

@@ -1,7 +1,7 @@
 //! Which form of a value a client gets, and that only the engine stores compressed bytes.
 
-use emberkeep::node::Codec;
-use emberkeep_storage::{compress::inflate, inner::format::op::Encoding};
+use emberkeep::internal::node::Codec;
+use emberkeep_storage::internal::{compress::inflate, format::op::Encoding};
 use serde_json::json;
 
 use super::fixture::{Reply, Server, VALUE_MAX};

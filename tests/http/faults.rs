@@ -10,12 +10,14 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::node::error::Code;
+use emberkeep::internal::error::Code;
 use emberkeep_storage::{
-    Components, SystemClock, UnixMillis,
-    clock::Clock,
-    sim::around::{Around, wrap},
-    vfs::File,
+    Clock, Components, UnixMillis,
+    internal::{
+        SystemClock,
+        sim::around::{Around, wrap},
+        vfs::File,
+    },
 };
 
 use super::fixture::Server;

@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::{
+use emberkeep::internal::{
+    error::Error,
     http,
     net::budget::Budget,
-    node::{Node, Opening, error::Error},
+    node::{Node, Opening},
     settings::Config,
 };
 use emberkeep_storage::Components;
@@ -94,7 +95,7 @@ impl Server {
                     asked = stopped => asked.unwrap_or_default(),
                     _ = node.halted(settings.halt_grace) => {}
                 }
-                node.announce_shutdown();
+                node.monitor().announce_shutdown();
                 drop(port.stop());
                 node.close().await
             })

@@ -4,7 +4,7 @@
 
 use std::{fs, sync::Arc, time::Duration};
 
-use emberkeep_storage::{Components, sim::clock::SimClock};
+use emberkeep_storage::{Components, internal::sim::clock::SimClock};
 
 use super::fixture::Server;
 use crate::support::{damage::flip, wait::wait_up_to};

@@ -261,7 +261,7 @@ fn what_a_put_cannot_mean_is_refused() {
 #[test]
 fn durability_can_be_raised_and_where_allowed_lowered() {
     let server = Server::with(|settings| {
-        settings.engine.fsync = emberkeep::node::Fsync::Interval;
+        settings.engine.fsync = emberkeep::internal::node::Fsync::Interval;
         settings.engine.allow_downgrade = true;
     });
     assert_eq!(server.put("/v1/keys/k", b"v").header("emberkeep-durability"), Some("os"));

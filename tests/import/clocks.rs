@@ -3,8 +3,11 @@
 use std::{fs, sync::Arc};
 
 use emberkeep_storage::{
-    Clock, Components, Settings, SystemClock,
-    sim::{clock::SimClock, disk::SimDisk},
+    Clock, Components, Settings,
+    internal::{
+        SystemClock,
+        sim::{clock::SimClock, disk::SimDisk},
+    },
 };
 
 use super::{Item, Place};

@@ -9,7 +9,7 @@ use std::{
     time::Instant,
 };
 
-use emberkeep_client::{Connection, resp::Value};
+use emberkeep_client::internal::{Connection, resp::Value};
 
 /// The clock of every fake server, in seconds since 1970. It is not that of this machine.
 pub const TIME: u64 = 4_000_000_000;

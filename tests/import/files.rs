@@ -8,7 +8,7 @@ use std::{
     process::Stdio,
 };
 
-use emberkeep::rdb::{Reader, Writer};
+use emberkeep::internal::rdb::{Reader, Writer};
 
 use super::{Place, fake::bytes};
 use crate::support::{

@@ -1,7 +1,7 @@
 //! Nothing is evicted until a user asks for a cache, and the data keeps its limit and its policy.
 
-use emberkeep::node::role::Decision;
-use emberkeep_storage::vfs::os::OsVfs;
+use emberkeep::internal::node::role::Decision;
+use emberkeep_storage::internal::vfs::os::OsVfs;
 use serde_json::Value;
 
 use crate::support::{
@@ -36,7 +36,7 @@ fn keys(node: &Node) -> i64 {
 }
 
 fn derived() -> u64 {
-    emberkeep::system::allowed_memory().unwrap().bytes / 100 * 60
+    emberkeep::internal::system::allowed_memory().unwrap().bytes / 100 * 60
 }
 
 #[test]

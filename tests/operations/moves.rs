@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 use serde_json::{Value, json};
 
 use crate::{

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use emberkeep::replication::peer::Peer;
-use emberkeep_client::PeerKey;
+use emberkeep::internal::replication::peer::Peer;
+use emberkeep_client::internal::PeerKey;
 use tokio::io::AsyncReadExt;
 
 use crate::support::{

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 
 use crate::support::{
     Book, Cluster, Node, Security, Site, Writer,
@@ -341,7 +341,7 @@ fn a_recovery_names_the_slots_of_a_move_that_its_survivor_has_missed() {
     let refusal = nodes[2].run(RECOVER).ok().unwrap_err();
     let slots = refusal.split_once("slots=").and_then(|(_, rest)| rest.split(';').next()).expect(&refusal);
     nodes[2].run(&format!("{RECOVER} --allow-missing")).is(0, &[slots]);
-    let named: emberkeep::placement::Slots = slots.parse().unwrap();
+    let named: emberkeep::internal::placement::Slots = slots.parse().unwrap();
     for key in book.present() {
         assert_eq!(nodes[2].get(&key).is_none(), named.has(slot_of(key.as_bytes())), "{key}");
     }

@@ -13,7 +13,7 @@ mod sizes;
 
 use std::fs;
 
-use emberkeep::rdb::Writer;
+use emberkeep::internal::rdb::Writer;
 
 use crate::support::{Node, Run, Site};
 

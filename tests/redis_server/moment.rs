@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use emberkeep::rdb::{Reader, Value};
+use emberkeep::internal::rdb::{Reader, Value};
 
 use super::{site, start};
 use crate::support::{

@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write as _, time::Instant};
 
-use emberkeep::rdb::{Reader, Value};
+use emberkeep::internal::rdb::{Reader, Value};
 
 use super::{commands, refused, site, start, write_dump};
 use crate::support::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::resp::Value;
+use emberkeep_client::internal::resp::Value;
 use serde::Deserialize;
 use serde_json::Value as Json;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use emberkeep_client::resp::Value;
+use emberkeep_client::internal::resp::Value;
 
 use super::{
     collection::as_json,

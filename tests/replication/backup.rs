@@ -2,7 +2,10 @@
 
 use std::{fs, sync::Arc, thread, time::Duration};
 
-use emberkeep_storage::{Clock, Components, Engine, Settings, SystemClock, UnixMillis, sim::clock::SimClock};
+use emberkeep_storage::{
+    Clock, Components, Engine, Settings, UnixMillis,
+    internal::{SystemClock, sim::clock::SimClock},
+};
 
 use crate::support::{
     Book, Load, Node, Run, Site, book::noise, budget, damage, size::sized, wait::eventually,
@@ -199,7 +202,7 @@ fn a_backup_of_a_log_that_lags_the_system_clock_keeps_ttls_and_times() {
     back_up(&node, "backups").is(0, &[]);
     node.put("cart?ttl=1h", b"early");
     thread::sleep(Duration::from_millis(1100));
-    let between = emberkeep::node::date::time(SystemClock.wall());
+    let between = emberkeep::internal::date::time(SystemClock.wall());
     thread::sleep(Duration::from_millis(1100));
     node.put("cart?ttl=1h", b"late");
     back_up(&node, "backups").is(0, &[]);

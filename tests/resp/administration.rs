@@ -114,7 +114,7 @@ fn the_requests_of_redis_cli_get_a_dump_file_and_those_of_a_replica_an_error() {
     client.stream().read_to_end(&mut bytes).unwrap();
     let (head, rest) = bytes.split_at(47);
     assert!(head.starts_with(b"$EOF:") && rest.ends_with(&head[5..45]));
-    let mut reader = emberkeep::rdb::Reader::new(rest).unwrap();
+    let mut reader = emberkeep::internal::rdb::Reader::new(rest).unwrap();
     let entries = std::iter::from_fn(|| reader.next_entry().unwrap());
     let mut found: Vec<_> = entries
         .map(|entry| (entry.db, String::from_utf8(entry.key).unwrap(), entry.expires.is_some()))

@@ -3,9 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use emberkeep_storage::{
-    Background, Components, Settings,
-    clock::Clock,
-    sim::{clock::SimClock, disk::SimDisk},
+    Background, Clock, Components, Settings,
+    internal::sim::{clock::SimClock, disk::SimDisk},
 };
 
 use super::fixture::Local;

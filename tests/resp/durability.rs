@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{Components, Settings, sim::disk::SimDisk};
+use emberkeep_storage::{Components, Settings, internal::sim::disk::SimDisk};
 
 use super::fixture::{Local, check};
 use crate::support::{

@@ -10,14 +10,13 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::{
-    config::RespSettings,
+use emberkeep::internal::{
     net::{budget::Budget, port::Port},
     node::{Node, Opening},
     resp,
-    settings::Config,
+    settings::{Config, RespSettings},
 };
-use emberkeep_storage::{Components, Fsync, Settings, sim::clock::SimClock};
+use emberkeep_storage::{Components, Fsync, Settings, internal::sim::clock::SimClock};
 use tempfile::TempDir;
 
 use crate::support::{budget, wait::wait_up_to, wire::Client};

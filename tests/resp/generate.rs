@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 
-use emberkeep_storage::inner::random::Random;
+use emberkeep_storage::internal::random::Random;
 
 /// The words of a command.
 pub type Words = Vec<Vec<u8>>;

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use emberkeep_storage::vfs::{Vfs, os::OsVfs};
+use emberkeep_storage::internal::vfs::{Vfs, os::OsVfs};
 
 use super::fixture::check;
 use crate::support::{

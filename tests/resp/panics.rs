@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{Components, Settings, SystemClock, UnixMillis, clock::Clock};
+use emberkeep_storage::{Clock, Components, Settings, UnixMillis, internal::SystemClock};
 
 use super::fixture::{Local, wait_info};
 

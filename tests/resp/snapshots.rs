@@ -11,8 +11,10 @@ use std::{
 
 use emberkeep_storage::{
     Components, Settings,
-    sim::around::{Around, wrap},
-    vfs::File,
+    internal::{
+        sim::around::{Around, wrap},
+        vfs::File,
+    },
 };
 
 use super::fixture::{Local, SOON};

@@ -1,6 +1,6 @@
 //! The command `doctor`, beside a running server. The unit tests of `tool::doctor` test its verdicts.
 
-use emberkeep_storage::vfs::{Vfs, os::OsVfs};
+use emberkeep_storage::internal::vfs::{Vfs, os::OsVfs};
 
 use crate::support::{Node, Run, Site};
 

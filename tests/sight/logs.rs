@@ -2,9 +2,9 @@
 
 use std::{thread, time::Duration};
 
-use emberkeep::{
-    config::log::{LogFormat, LogSettings},
+use emberkeep::internal::{
     observe,
+    settings::log::{LogFormat, LogSettings},
 };
 use serde_json::Value;
 use tracing::{Level, enabled};

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fmt, io};
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use super::{
     Endpoint, ReplyExt,

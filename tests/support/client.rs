@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
 };
 
-pub use emberkeep_client::{Connection, http1::Reply};
+pub use emberkeep_client::internal::{Connection, http1::Reply};
 
 use super::wait::TIMEOUT;
 

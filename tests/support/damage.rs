@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 /// The files of a data directory whose relative path begins with `prefix`, in order.
 pub fn files(data_dir: &Path, prefix: &str) -> Vec<PathBuf> {

@@ -9,7 +9,7 @@ use std::{
     sync::{LazyLock, Mutex, MutexGuard, PoisonError},
 };
 
-use emberkeep_storage::vfs::{Vfs, os::OsVfs};
+use emberkeep_storage::internal::vfs::{Vfs, os::OsVfs};
 use tempfile::NamedTempFile;
 
 use super::lan::run;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use serde_json::Value;
 
 use super::{

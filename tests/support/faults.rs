@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 use serde_json::Value;
 
 use self::Fault::*;

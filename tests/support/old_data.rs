@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use emberkeep_storage::{Archive, Components, Engine, Position, Settings, Write};
+use emberkeep_storage::{
+    Components, Engine, Settings, Write,
+    internal::{Archive, Position},
+};
 
 use super::book::noise;
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::tool::crash_test::server::Server;
+use emberkeep::internal::tool::crash_test::server::Server;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::{env, fs, path::PathBuf, sync::LazyLock};
 
-use emberkeep_client::transport::present_certificate;
+use emberkeep_client::internal::present_certificate;
 
 use super::lan;
 

@@ -7,8 +7,8 @@ use std::{
     ops::{Deref, DerefMut},
 };
 
-pub use emberkeep_client::resp::Value;
-use emberkeep_client::{Connection, resp::write_command};
+pub use emberkeep_client::internal::resp::Value;
+use emberkeep_client::internal::{Connection, resp::write_command};
 
 use super::client;
 

@@ -10,7 +10,7 @@
 
 use std::path::{Path, PathBuf};
 
-use emberkeep_storage::format::{file_name, manifest::Manifest};
+use emberkeep_storage::internal::format::{file_name, manifest::Manifest};
 
 use super::trace::Call;
 
@@ -249,7 +249,7 @@ fn parent(path: &str) -> &str {
 }
 
 mod tests {
-    use emberkeep_storage::format::manifest::{ConfigMeta, SnapshotMeta};
+    use emberkeep_storage::internal::format::manifest::{ConfigMeta, SnapshotMeta};
 
     use super::*;
 

@@ -80,7 +80,7 @@ fn a_bucket_takes_only_what_is_new_and_restores_an_earlier_moment() {
         node.put("key:0", value.as_bytes());
         node.json("/v1/log/status")["position"].take()
     };
-    let position: emberkeep_storage::Position = put("earlier").as_str().unwrap().parse().unwrap();
+    let position: emberkeep_storage::internal::Position = put("earlier").as_str().unwrap().parse().unwrap();
     put("later");
     site.run(&line).is(0, &[]);
     let added: Vec<_> = objects("moments").into_iter().filter(|name| !first.contains(name)).collect();

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value;
+use emberkeep_client::internal::resp::Value;
 
 use super::{contents, deployment::is_primary};
 use crate::support::{Cluster, client::Connection, size::sized, wait::wait_for};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use emberkeep_client::resp::{Value, write_command};
+use emberkeep_client::internal::resp::{Value, write_command};
 
 use super::collections;
 use crate::support::{book::noise, client::Connection, wire::Client, writer::value_of};

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use emberkeep_client::resp::Value;
+use emberkeep_client::internal::resp::Value;
 
 use super::{
     Deployment, Topology,

@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use emberkeep_storage::format::FORMAT_VERSION_LATEST;
+use emberkeep_storage::internal::format::FORMAT_VERSION_LATEST;
 use serde_json::Value;
 
 use crate::support::{Cluster, Node, ReplyExt, Security, Site, old_data, wait::eventually};

@@ -26,7 +26,8 @@ use emberkeep_benches::{
     settings,
 };
 use emberkeep_storage::{
-    Background, Condition, Engine, ErrorKind, Expiry, Fsync, Settings, UnixMillis, Write, vfs::os::OsVfs,
+    Background, Condition, Engine, ErrorKind, Expiry, Fsync, Settings, UnixMillis, Write,
+    internal::vfs::os::OsVfs,
 };
 
 /// Keys that do not expire. They are read.

@@ -20,11 +20,13 @@ use emberkeep_benches::{
 };
 use emberkeep_storage::{
     Background, Components, Engine, Expiry, Fsync, Settings, Write,
-    inner::format::{
-        frame::{self, Kind},
-        segment::{SEGMENT_HEADER_LEN, SegmentHeader},
+    internal::{
+        format::{
+            frame::{self, Kind},
+            segment::{SEGMENT_HEADER_LEN, SegmentHeader},
+        },
+        sim::clock::SimClock,
     },
-    sim::clock::SimClock,
 };
 
 /// Entries that the cache holds.

@@ -26,7 +26,7 @@ use emberkeep_benches::{
     peer::{Kind, Server, emberkeep},
     report::{self, Flags, circumstances},
 };
-use emberkeep_storage::Position;
+use emberkeep_storage::internal::Position;
 
 const VALUE_LEN: usize = 64 << 10;
 /// Bytes of each synced write: a replica appends as many at once.

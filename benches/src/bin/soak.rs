@@ -25,8 +25,8 @@ use emberkeep_benches::{
     settings,
 };
 use emberkeep_storage::{
-    Background, Condition, Engine, ErrorKind, Fsync, Settings, Write, allocator, inner::random::Random,
-    vfs::os::OsVfs,
+    Background, Condition, Engine, ErrorKind, Fsync, Settings, Write,
+    internal::{allocator, random::Random, vfs::os::OsVfs},
 };
 
 #[cfg(feature = "jemalloc")]

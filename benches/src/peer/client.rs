@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use emberkeep_client::{
+use emberkeep_client::internal::{
     Connection,
     http1::write_request,
     resp::{Value, write_command},

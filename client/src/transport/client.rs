@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// The body of a request.
-pub type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How long a node may take to accept a connection, and again for the TLS handshake.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);

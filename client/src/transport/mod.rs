@@ -13,18 +13,18 @@
 
 mod client;
 mod connection;
-pub mod events;
-pub mod http1;
+pub(crate) mod events;
+pub(crate) mod http1;
 mod info;
-pub mod peer;
-pub mod pem;
-pub mod resp;
+pub(crate) mod peer;
+pub(crate) mod pem;
+pub(crate) mod resp;
 mod shards;
 mod tls;
 
 pub(crate) use self::client::IDLE_MAX;
 pub use self::{
-    client::{Body, Client, close_when_unacknowledged, empty, full, probe_when_silent},
+    client::{Client, close_when_unacknowledged, empty, full, probe_when_silent},
     connection::Connection,
     info::info,
     peer::PeerKey,

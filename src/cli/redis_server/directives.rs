@@ -12,7 +12,7 @@ use std::{
 };
 
 use crate::{
-    node::error::{Error, Result},
+    error::{Error, Result},
     resp::{Number, Renames, rename_command},
 };
 
@@ -37,7 +37,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    pub fn refuse(&self, why: impl Display) -> Error {
+    pub(super) fn refuse(&self, why: impl Display) -> Error {
         Error::invalid(format!("{self}: {why}"))
     }
 }
@@ -53,12 +53,12 @@ impl Display for Place {
 
 impl Directive {
     /// Returns an error that shows the name, so the name must be a known one.
-    pub fn refuse(&self, why: impl Display) -> Error {
+    pub(super) fn refuse(&self, why: impl Display) -> Error {
         self.place.refuse(format_args!("{}: {why}", self.name))
     }
 
     /// Refuses an unknown name, and suggests a similar one of `known`.
-    pub fn unknown(&self, known: impl Iterator<Item = String>) -> Error {
+    pub(super) fn unknown(&self, known: impl Iterator<Item = String>) -> Error {
         let start = format!("{:.60}", self.name);
         let scored = known.map(|name| (strsim::jaro_winkler(&name, &start), name));
         self.place.refuse(match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
@@ -67,20 +67,20 @@ impl Directive {
         })
     }
 
-    pub fn word(&self) -> Result<&[u8]> {
+    pub(super) fn word(&self) -> Result<&[u8]> {
         if let [word] = &self.words[..] { Ok(word) } else { Err(self.refuse("it takes one value")) }
     }
 
-    pub fn text(&self) -> Result<&str> {
+    pub(super) fn text(&self) -> Result<&str> {
         str::from_utf8(self.word()?).map_err(|_| self.refuse("its value is not UTF-8"))
     }
 
-    pub fn number<T: FromStr>(&self) -> Result<T> {
+    pub(super) fn number<T: FromStr>(&self) -> Result<T> {
         self.text()?.parse().map_err(|_| self.refuse("its value is no number, or is out of range"))
     }
 
     /// Returns the word among `choices` that the value equals.
-    pub fn choice<'c>(&self, choices: &[&'c str]) -> Result<&'c str> {
+    pub(super) fn choice<'c>(&self, choices: &[&'c str]) -> Result<&'c str> {
         let text = self.text()?;
         choices
             .iter()
@@ -90,14 +90,14 @@ impl Directive {
     }
 
     /// Returns the value as a path, which may be relative to `dir`.
-    pub fn path(&self, dir: &Path) -> Result<PathBuf> {
+    pub(super) fn path(&self, dir: &Path) -> Result<PathBuf> {
         Some(dir.join(self.text()?))
             .filter(|path| path.as_os_str().len() <= PATH_LEN_MAX)
             .ok_or_else(|| self.refuse(format_args!("the path is too long, max={PATH_LEN_MAX}")))
     }
 
     /// Returns the value, if the directive is one of the numbers of `CONFIG SET`.
-    pub fn config_number(&self) -> Result<Option<i64>> {
+    pub(super) fn config_number(&self) -> Result<Option<i64>> {
         Number::named(self.name.as_bytes())
             .map(|number| number.parse(self.word()?).map_err(|why| self.refuse(why)))
             .transpose()
@@ -137,7 +137,7 @@ pub(super) struct Directives {
 }
 
 impl Directives {
-    pub fn add(&mut self, directive: Directive) -> Result<()> {
+    pub(super) fn add(&mut self, directive: Directive) -> Result<()> {
         match &*directive.name {
             "dir" => self.dir = directive.path(&self.dir)?,
             "rename-command" => {
@@ -170,13 +170,13 @@ impl Directives {
     }
 
     /// Returns the last directive of this name, and marks the name as used.
-    pub fn last(&self, name: &str) -> Option<&Directive> {
+    pub(super) fn last(&self, name: &str) -> Option<&Directive> {
         self.used.borrow_mut().insert(name.to_owned());
         self.last.get(name).map(|(_, directive)| directive)
     }
 
     /// The [`last`](Self::last) directive of each wanted name, in the order in which they were given.
-    pub fn each(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Directive> {
+    pub(super) fn each(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Directive> {
         self.in_order(is_wanted).filter_map(|directive| self.last(&directive.name))
     }
 
@@ -187,29 +187,29 @@ impl Directives {
         found.into_iter().map(|(_, directive)| directive)
     }
 
-    pub fn is_yes(&self, name: &str, default: bool) -> Result<bool> {
+    pub(super) fn is_yes(&self, name: &str, default: bool) -> Result<bool> {
         self.last(name).map_or(Ok(default), |directive| Ok(directive.choice(&["yes", "no"])? == "yes"))
     }
 
-    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         self.last(name).map(Directive::number).transpose()
     }
 
     /// Returns the value of the last directive of this name, unless the value is empty.
-    pub fn text(&self, name: &str) -> Result<Option<&str>> {
+    pub(super) fn text(&self, name: &str) -> Result<Option<&str>> {
         Ok(self.last(name).map(Directive::text).transpose()?.filter(|text| !text.is_empty()))
     }
 
-    pub fn path(&self, name: &str) -> Result<Option<PathBuf>> {
+    pub(super) fn path(&self, name: &str) -> Result<Option<PathBuf>> {
         self.text(name)?.and(self.last(name)).map(|directive| directive.path(&self.dir)).transpose()
     }
 
     /// The last directive of each name that was never looked up.
-    pub fn unused(&self) -> impl Iterator<Item = &Directive> {
+    pub(super) fn unused(&self) -> impl Iterator<Item = &Directive> {
         self.in_order(|name| !self.used.borrow().contains(name))
     }
 
-    pub fn used_names(&self) -> BTreeSet<String> {
+    pub(super) fn used_names(&self) -> BTreeSet<String> {
         self.used.borrow().clone()
     }
 }

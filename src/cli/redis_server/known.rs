@@ -1,7 +1,7 @@
 //! The directives of Redis and Valkey that are not applied: those without an effect here, and those that are refused.
 
 use super::directives::{Directive, Directives};
-use crate::node::{error::Result, glob};
+use crate::{error::Result, glob};
 
 /// These directives tune what this server lacks or decides itself. None of them affects access or durability.
 const WITHOUT_EFFECT: &str = "\

@@ -14,13 +14,13 @@ use std::{
     process::{Command, ExitCode, Stdio},
 };
 
-use emberkeep_client::input::{FILE_LEN_MAX, without_bom};
+use emberkeep_client::internal::input::{FILE_LEN_MAX, without_bom};
 
 use self::translate::{SettingsOf, Translated};
 use super::{exit::Failed, serve};
 use crate::{
+    error::{Code, Error},
     name::{PRODUCT, REDIS_VERSION, VERSION},
-    node::error::{Code, Error},
     observe,
 };
 
@@ -83,7 +83,7 @@ fn read_input() -> io::Result<(Vec<u8>, Option<File>)> {
 }
 
 fn start(arguments: &[OsString], settings_of: SettingsOf) -> Result<(), Failed> {
-    emberkeep_storage::allocator::tune();
+    emberkeep_storage::internal::allocator::tune();
     let input = reader::reads_input(arguments).then(read_input).transpose();
     let input =
         input.map_err(|e| Failed::usage(Error::invalid(format!("cannot read the standard input: {e}"))))?;

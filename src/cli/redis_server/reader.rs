@@ -12,14 +12,12 @@ use std::{
     rc::Rc,
 };
 
-use emberkeep_client::input::read_bytes;
+use emberkeep_client::internal::input::read_bytes;
 
 use super::directives::{Directive, Directives, Place};
 use crate::{
-    node::{
-        error::{Error, Result},
-        glob::{self, PATTERN_LEN_MAX},
-    },
+    error::{Error, Result},
+    glob::{self, PATTERN_LEN_MAX},
     resp::request::OwnedArgs,
 };
 

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use emberkeep_storage::{holds_data, vfs::os::OsVfs};
+use emberkeep_storage::internal::{holds_data, vfs::os::OsVfs};
 
 use super::{
     directives::{Directive, Directives},
@@ -17,16 +17,15 @@ use super::{
 };
 use crate::{
     cli::sources,
-    config::units::parse_redis_bytes,
+    databases::DATABASES,
+    error::{Error, Result},
     name::PRODUCT,
-    node::{
-        DATABASES,
-        error::{Error, Result},
-        size_limits::VALUE_SIZE,
-        users::hex_hash,
-    },
+    node::{size_limits::VALUE_SIZE, users::hex_hash},
     resp::{DumpFile, Number, ReadBy, RedisConf, define_user},
-    settings::{Bind, Config, ROWS, RedisFiles, RedisServer, UserSettings, redis::UNPUBLISHED},
+    settings::{
+        Bind, Config, ROWS, RedisFiles, RedisServer, UserSettings, redis::UNPUBLISHED,
+        units::parse_redis_bytes,
+    },
 };
 
 /// The prefix of the directives that are flags of `serve`.

@@ -5,7 +5,7 @@
 
 use std::{io, os::unix::fs::MetadataExt, path::Path};
 
-use emberkeep_storage::{Position, WritesSince};
+use emberkeep_storage::internal::{Position, WritesSince};
 use serde::{Deserialize, Serialize};
 
 use crate::node::{AckBarrier, ConfigStore, Node, users::hex_hash};
@@ -35,7 +35,7 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    pub fn of(path: &Path) -> io::Result<Stamp> {
+    pub(super) fn of(path: &Path) -> io::Result<Stamp> {
         let (name, file) = (path.file_name().unwrap_or_default().to_string_lossy().into(), path.metadata()?);
         Ok(Stamp { name, len: file.len(), modified: (file.mtime(), file.mtime_nsec()) })
     }
@@ -43,7 +43,7 @@ impl Stamp {
 
 impl Baseline {
     /// The stored baseline, or `None` if it cannot be read.
-    pub fn stored(node: &Node) -> Option<Baseline> {
+    pub(super) fn stored(node: &Node) -> Option<Baseline> {
         node.storage()
             .read_note(NOTE)
             .ok()?
@@ -51,7 +51,7 @@ impl Baseline {
     }
 
     /// The stored baseline, if no client has written since. `was_clearing`: a load has begun since, which flushes the data first.
-    pub fn proven(node: &Node, was_clearing: bool) -> Option<Baseline> {
+    pub(super) fn proven(node: &Node, was_clearing: bool) -> Option<Baseline> {
         let baseline = Baseline::stored(node)?;
         let position =
             baseline.position.as_ref().map_or(Ok(Position::default()), |text| text.parse()).ok()?;
@@ -61,7 +61,7 @@ impl Baseline {
     }
 
     /// Records that the current data came from these files. A failure only loses the proof, so it does not stop the startup.
-    pub fn store(node: &Node, files: Vec<Stamp>) {
+    pub(super) fn store(node: &Node, files: Vec<Stamp>) {
         let store = || {
             let position = node.engine().position().wait().map_err(io::Error::other)?;
             let baseline =

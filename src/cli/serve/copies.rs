@@ -12,16 +12,19 @@
 
 use std::{net::TcpListener, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Fsync, Lsn, Role, holds_data, ledger::Ledger, vfs::Vfs};
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::{
+    Fsync, Lsn,
+    internal::{Role, holds_data, ledger::Ledger, vfs::Vfs},
+};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::{
     cli::peers::{find_successor, is_own},
+    error::{Error, Result},
     node::{
         Node, Opening, Topology,
-        error::{Error, Result},
         replication::{Advertised, show_id},
         role::{
             Claim, Decision,
@@ -93,7 +96,7 @@ impl Startup<'_> {
             follows || founds_set || matches!(&origin, Origin::Detached(why) if is_replaced(why));
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
         let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
-        let names_others = has_peers || node.placement().is_some() || peers.join.is_some();
+        let names_others = has_peers || node.topology().placement().is_some() || peers.join.is_some();
         let has_moved = || !follows && own_set(node.topology()).iter().any(|at| is_own(at, self.http));
         match &origin {
             Origin::Detached(why) if names_others || origin == Origin::by_operator() => {
@@ -104,7 +107,7 @@ impl Startup<'_> {
             }
             _ => {}
         }
-        if origin == Origin::Attached && !has_peers && node.placement().is_none() {
+        if origin == Origin::Attached && !has_peers && node.topology().placement().is_none() {
             tracing::warn!(
                 "this copy has no cluster map, and serves all keys: it cannot replace a set of a cluster"
             );
@@ -179,19 +182,19 @@ impl Startup<'_> {
     fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision, stored: &Origin) -> Result<Opened> {
         let is_copy = *stored != Origin::Original;
         // A promoted replica has to reach its old primary, so that it steps down.
-        if node.role() == Role::Primary
+        if node.log().role() == Role::Primary
             && decision.uninformed_primary().is_none()
             && let Some(why) = self.find_original(&node, decision, is_copy)?
         {
             return self.detach(node, &why);
         }
         let mut origin = Origin::Original;
-        if is_copy && node.placement().is_some() {
+        if is_copy && node.topology().placement().is_some() {
             tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
             node.topology().distrust_map();
             origin = Origin::Attached;
             // A read replica takes over only by a promotion.
-            if node.role() == Role::Primary || seat.is_some() {
+            if node.log().role() == Role::Primary || seat.is_some() {
                 match stored {
                     // A restart must not take a move for an operator's decision.
                     Origin::Copied => origin = Origin::Copied,
@@ -203,7 +206,7 @@ impl Startup<'_> {
         if let Err(error) = node.topology().remember_flag(self.settings.peers.replica_of.clone()) {
             tracing::warn!("after a promotion, this server may obey an outdated --replica-of: {error}");
         }
-        if let Err(error) = origin.save(&*self.vfs, node.data_dir(), self.socket().as_deref()) {
+        if let Err(error) = origin.save(&*self.vfs, node.storage().data_dir(), self.socket().as_deref()) {
             tracing::warn!("a copy of this directory may not be recognised as one: {error}");
         }
         Ok((node, seat))
@@ -221,7 +224,7 @@ impl Startup<'_> {
         match find_successor(self.settings, self.http, &node.storage().vfs(), self.key, search)? {
             Some(Replaced::By(successor)) => {
                 log_successor(&successor);
-                node.hand_over(successor).map(drop)
+                node.topology().hand_over(successor).map(drop)
             }
             Some(Replaced::InPlace) => self.mark_detached(node, REPLACED),
             None => Ok(()),
@@ -237,7 +240,7 @@ impl Startup<'_> {
     /// # Errors
     /// `Io`.
     fn mark_detached(&self, node: &Node, why: &str) -> Result<()> {
-        Origin::Detached(why.to_owned()).save(&*self.vfs, node.data_dir(), None)?;
+        Origin::Detached(why.to_owned()).save(&*self.vfs, node.storage().data_dir(), None)?;
         if why == SUPERSEDED {
             node.topology().note_superseded();
         }
@@ -245,7 +248,7 @@ impl Startup<'_> {
             tracing::warn!("--replica-of {primary} has no effect while this server is detached");
         }
         // Clients of the cluster may still connect to it.
-        if is_replaced(why) && node.role() == Role::Primary {
+        if is_replaced(why) && node.log().role() == Role::Primary {
             node.engine().demote().map_err(Error::from_engine)?;
         }
         // Not `--advertise`: it may have been copied too.
@@ -305,7 +308,7 @@ fn own_set(topology: &Topology) -> Vec<Address> {
 /// Whether the server with this `status` has replaced the `node`, rather than being the original that it was copied from.
 fn is_successor(status: &Status, node: &Node, decision: &Decision, is_copy: bool) -> bool {
     // Two takeovers can begin the same term, so each side is compared with the last term that they share.
-    let term = node.stats().appended.term();
+    let term = node.storage().stats().appended.term();
     let shared = last_in_common(&node.engine().runs(), &status.runs).map_or(term, |lsn| Lsn(lsn).term());
     // The cluster has gone back to a node that lacks the promotion of this one.
     let was_given_up = decision.left.is_some() && term > shared;

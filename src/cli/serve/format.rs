@@ -3,17 +3,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use emberkeep_storage::{
-    Fsync, Lsn, compress::MIN_GAIN_DEFAULT, ledger::Ledger, manifest::ManifestStore, vfs::Vfs,
+    Fsync, Lsn,
+    internal::{compress::MIN_GAIN_DEFAULT, ledger::Ledger, manifest::ManifestStore, vfs::Vfs},
 };
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{sleep, timeout};
 
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node, Role,
-        error::{Code, Error, Result},
         role::Decision,
         upgrade::{FORMAT_MIN, UPGRADE_PATH},
     },
@@ -81,15 +82,16 @@ pub(super) fn begin(
     let is_new = is_memory_only
         || node.recovery().last_lsn == Lsn::ZERO
             && node.recovery().snapshot.is_none()
-            && !Ledger::exists(&*node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
+            && !Ledger::exists(&*node.storage().vfs(), node.storage().data_dir())
+                .map_err(Error::from_engine)?;
     let (members, hello) = match seat {
         Some(Start { founds: Some(members), hello, .. }) if is_new => (members, hello),
         Some(_) => return Ok(false),
         // The engine marks a single node itself.
-        None => return Ok(is_new && !joins && node.role() == Role::Primary),
+        None => return Ok(is_new && !joins && node.log().role() == Role::Primary),
     };
     let others = members.iter().filter(|(id, _)| **id != hello.id);
-    let own = &node.names().http;
+    let own = &node.log().names().http;
     let ask = others.map(|(_, member)| format_max(&member.http, own, key, &waiting));
     let within = if is_memory_only { MEMORY_ONLY_WAIT_MAX } else { Duration::MAX };
     let lost = |_| Error::new(Code::Io, "a member of the new replica set is gone: start this node again");

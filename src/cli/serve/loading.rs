@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{Fsync, Role, vfs::os::OsVfs};
+use emberkeep_storage::{
+    Fsync,
+    internal::{Role, vfs::os::OsVfs},
+};
 
 use crate::{
     node::{Opening, role::Decision},

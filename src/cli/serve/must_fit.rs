@@ -1,13 +1,13 @@
 //! Data of an earlier release has no stored limit and policy, so its first startup evicts only as far as the flags ask.
 
-use emberkeep_storage::{Fsync, MustFit, vfs::Vfs};
+use emberkeep_storage::{
+    Fsync,
+    internal::{MustFit, vfs::Vfs},
+};
 
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        has_no_stored_limits,
-        role::Decision,
-    },
+    error::{Code, Error, Result},
+    node::{has_no_stored_limits, role::Decision},
     settings::Config,
 };
 

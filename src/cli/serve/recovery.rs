@@ -2,15 +2,16 @@
 
 use std::{process::Command, sync::Arc};
 
-use emberkeep_client::PeerKey;
+use emberkeep_client::internal::PeerKey;
 use futures_util::FutureExt;
 use tokio::runtime::Runtime;
 
 use crate::{
     cli::notify,
     cluster::recovery::{decision, inquiry::Remote},
+    error::Result,
     http,
-    node::{Node, error::Result},
+    node::Node,
     replica_set::driver::Start,
 };
 

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::input::read_text;
+use emberkeep_client::internal::input::read_text;
 use emberkeep_storage::{Components, ErrorKind};
 use tokio::runtime::Runtime;
 
@@ -26,9 +26,9 @@ use crate::{
         aof::{self, End, Rules},
         notify,
     },
+    error::{Code, Error, Result},
     node::{
         Fsync, Node, Opening, Role,
-        error::{Code, Error, Result},
         import_mode::ImportState,
         key_rules::{KeyRules, RulesChange},
     },
@@ -75,7 +75,8 @@ pub(super) fn load(
     {
         return Err(Error::invalid(ONLY_ALONE));
     }
-    let may_load = load.is_alone() && node.placement().is_none() && !node.import_mode().is_importing();
+    let may_load =
+        load.is_alone() && node.topology().placement().is_none() && !node.import_mode().is_importing();
     let proof = may_load.then(|| Baseline::proven(node, has_begun)).flatten();
     let files = settings.find()?;
     match proof {
@@ -87,7 +88,7 @@ pub(super) fn load(
             Baseline::store(node, loaded);
         }
         None if files.is_empty() || load.is_known(&files) => {}
-        None if !load.is_alone() || node.placement().is_some() => {
+        None if !load.is_alone() || node.topology().placement().is_some() => {
             return Err(Error::invalid(format!(
                 "{} is not loaded: {ONLY_ALONE}",
                 load.place_of(&files).display()
@@ -108,13 +109,15 @@ struct Load<'a> {
 
 impl Load<'_> {
     fn is_alone(&self) -> bool {
-        self.node.role() == Role::Primary && !self.node.is_member()
+        self.node.log().role() == Role::Primary && !self.node.log().is_member()
     }
 
     /// Instances of Redis may share a `dir` under different file names. Here they would share their data.
     fn claim_directory(&self) -> Result<()> {
-        let (name, dir) =
-            (self.settings.dump.file_name().unwrap_or_default().to_string_lossy(), self.node.data_dir());
+        let (name, dir) = (
+            self.settings.dump.file_name().unwrap_or_default().to_string_lossy(),
+            self.node.storage().data_dir(),
+        );
         match self.node.storage().read_note(OWNER).map_err(unusable_note)? {
             Some(owner) if owner == name => Ok(()),
             Some(owner) => Err(Error::invalid(format!(
@@ -155,7 +158,7 @@ impl Load<'_> {
             return Err(Error::invalid(format!(
                 "an incomplete load has removed the earlier data, and the files of Redis are missing: put them back, or move {} \
                  away to start empty",
-                self.node.data_dir().display()
+                self.node.storage().data_dir().display()
             )));
         }
         Ok(())
@@ -176,7 +179,7 @@ impl Load<'_> {
 
     /// The refusal to choose between the stored data and files that Redis would load, such as a restored backup.
     fn conflict(&self, files: &[PathBuf], why: &str) -> Error {
-        let (files, own) = (self.place_of(files).display(), self.node.data_dir().display());
+        let (files, own) = (self.place_of(files).display(), self.node.storage().data_dir().display());
         Error::invalid(format!(
             "Redis would load {files}, but {why}: to replace the data and the users with it, move {own} away; to keep them, move \
              {files} away"
@@ -236,7 +239,7 @@ impl Load<'_> {
             engine.flush(None, None).and_then(|flush| flush.wait()).map_err(Error::from_engine)?;
         }
         let mut target = self.begin(node)?;
-        let limit = node.stats().max_bytes;
+        let limit = node.storage().stats().max_bytes;
         limit.map_or(Ok(()), |_| engine.set_max_bytes(u64::MAX)).map_err(Error::from_engine)?;
         let clear = [Write::of(0, 0, &[b"FLUSHALL"]), Write::of(0, 0, &[b"FUNCTION", b"FLUSH"])];
         target.store(&clear).map_err(|e| Error::new(Code::Io, e.to_string()))?;
@@ -266,7 +269,7 @@ impl Load<'_> {
 
     /// Loads the files into a node without a log, so that one which cannot be loaded does not cost the data of the last load.
     fn rehearse(&self, files: &[PathBuf]) -> Result<()> {
-        let mut settings = self.node.settings().clone();
+        let mut settings = self.node.storage().settings().clone();
         (settings.fsync, settings.max_bytes) = (Fsync::Off, None);
         settings.data_dir.push("unused");
         let components = Components::os().map_err(Error::from_engine)?;

@@ -9,9 +9,9 @@ use std::{
 };
 
 use crate::{
+    error::{Code, Error, Result},
     name,
     net::listeners::{self, Listeners},
-    node::error::{Code, Error, Result},
     settings::Config,
 };
 
@@ -37,7 +37,7 @@ impl Drop for Transient {
 
 impl Transient {
     /// Writes the pidfile. As in Redis, a failure does not stop the server.
-    pub fn write_pid(&mut self, path: &PathBuf) {
+    pub(super) fn write_pid(&mut self, path: &PathBuf) {
         match fs::write(path, format!("{}\n", std::process::id())) {
             Ok(()) => self.0.extend(path.is_file().then(|| path.clone())),
             Err(error) => tracing::warn!("cannot write the pidfile {}: {error}", path.display()),
@@ -46,7 +46,7 @@ impl Transient {
 }
 
 impl Sockets {
-    pub fn open(config: &Config, transient: &mut Transient) -> Result<Sockets> {
+    pub(super) fn open(config: &Config, transient: &mut Transient) -> Result<Sockets> {
         let (on, mode) = (|port, flag| listen(config, port, flag), config.redis_server.as_ref());
         let port = |port, flag| on(port, flag).map(|tcp| Listeners { tcp, ..Listeners::default() });
         let [http_flag, redis_flag] =
@@ -128,7 +128,7 @@ impl Sockets {
 
     /// The sockets by which the node names itself: HTTP, and the Redis protocol. Without HTTP it takes an address that refuses
     /// connections.
-    pub fn named(&self) -> io::Result<(TcpListener, Option<TcpListener>)> {
+    pub(super) fn named(&self) -> io::Result<(TcpListener, Option<TcpListener>)> {
         let first = |port: &Option<Listeners>| port.as_ref()?.tcp.first().map(TcpListener::try_clone);
         Ok((
             first(&self.http).unwrap_or_else(|| listeners::bind((Ipv4Addr::LOCALHOST, 0).into(), false))?,

@@ -12,7 +12,8 @@ use super::{
     *,
 };
 use crate::{
-    node::{Codec, Eviction, Fsync, error::Error},
+    error::Error,
+    node::{Codec, Eviction, Fsync},
     settings::{Bind, Config},
 };
 

@@ -12,7 +12,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -22,9 +22,9 @@ use super::{
     planning::sign_of_life,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
-        error::{Code, Error, Result},
         operations::{Kind, UNDO_AFTER},
         recovery::{Proposal, RecoveryPlan, Survivor},
         replication::show_id,
@@ -288,8 +288,9 @@ async fn await_completion(node: Arc<Node>, plan: &RecoveryPlan) {
     }
     let progress = plan.is_decider().then(|| node.monitor().operations.begin(Kind::Recovery, description));
     let late = || {
-        let is_listed =
-            |set: u16| node.placement().is_none_or(|placement| !placement.map.nodes(set).is_empty());
+        let is_listed = |set: u16| {
+            node.topology().placement().is_none_or(|placement| !placement.map.nodes(set).is_empty())
+        };
         let mut sets = node.monitor().zones_of_sets().into_iter();
         sets.find(|(set, zones)| zones.policy.revision < plan.policy.revision && is_listed(*set))
     };

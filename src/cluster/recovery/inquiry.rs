@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
 use crate::{
@@ -45,7 +45,7 @@ pub(crate) trait Nodes: Send + Sync {
 pub(crate) struct Remote(pub(super) Arc<dyn Transport>);
 
 impl Remote {
-    pub fn new(key: Option<PeerKey>) -> Remote {
+    pub(crate) fn new(key: Option<PeerKey>) -> Remote {
         Remote(Arc::new(Links::new(key)))
     }
 
@@ -97,7 +97,7 @@ pub(super) struct Inquiry {
 
 impl Inquiry {
     /// Asks these nodes, and all that they name.
-    pub async fn of(nodes: &dyn Nodes, mut named: Vec<Address>) -> Inquiry {
+    pub(super) async fn of(nodes: &dyn Nodes, mut named: Vec<Address>) -> Inquiry {
         let ask = |at: Address| async move { (at.clone(), nodes.inspect(&at).await) };
         let (mut asked, mut asking, mut found) =
             (BTreeSet::new(), FuturesUnordered::new(), Inquiry::default());
@@ -124,14 +124,14 @@ impl Inquiry {
 
     /// The addresses that a founder will not wait for, besides those of these survivors: their aliases, and the nodes that are
     /// starting now, whose writes the operator has given up.
-    pub fn not_awaited(&self, survivors: &Answers) -> Vec<Address> {
+    pub(super) fn not_awaited(&self, survivors: &Answers) -> Vec<Address> {
         let aliases =
             self.aliases.iter().filter(|(_, id)| survivors.iter().any(|(_, member)| member.id == *id));
         aliases.map(|(at, _)| at).chain(self.starting.iter().map(|(at, _)| at)).cloned().collect()
     }
 
     /// A node that refuses this one would never learn of a recovery.
-    pub fn check_refusals(&self) -> Result<(), String> {
+    pub(super) fn check_refusals(&self) -> Result<(), String> {
         let what = "a node is not lost, but refuses this one: correct the peer keys and the certificates, or stop it; if another \
                     service has its address, block that address";
         self.refusal.as_ref().map_or(Ok(()), |why| Err(format!("{what}: {why}")))

@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 
 use self::slots::{Log, recency};
@@ -141,7 +141,7 @@ fn is_in(zone: &str, member: &Survivor) -> bool {
 
 impl<'a> Situation<'a> {
     /// Builds the situation from the answers. `own` is the coordinating member.
-    pub fn of(zone: &'a str, own: &Survivor, answers: &'a Answers) -> Result<Situation<'a>, String> {
+    pub(super) fn of(zone: &'a str, own: &Survivor, answers: &'a Answers) -> Result<Situation<'a>, String> {
         if !is_in(zone, own) {
             let its = own.zone.as_deref().unwrap_or("none");
             return Err(format!(
@@ -174,7 +174,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Refuses while a set works elsewhere, or all work. Some may work in this zone, after half of a switch or of a recovery.
-    pub fn check_lost(&self) -> Result<(), String> {
+    pub(super) fn check_lost(&self) -> Result<(), String> {
         let signs: Vec<_> =
             self.sets.iter().filter_map(|(number, set)| Some((number, set.life.clone()?))).collect();
         let name = |member: &'a Survivor| member.common.as_ref().map(|common| &common.map.cluster);
@@ -198,7 +198,7 @@ impl<'a> Situation<'a> {
         }
     }
 
-    pub fn check_survivors(&self, allows_missing: bool) -> Result<(), String> {
+    pub(super) fn check_survivors(&self, allows_missing: bool) -> Result<(), String> {
         for SetReport { set, source, problem, .. } in self.report().sets {
             match problem {
                 // The first set holds the map.
@@ -215,7 +215,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The members that take part.
-    pub fn survivors(&self) -> impl Iterator<Item = &Address> {
+    pub(super) fn survivors(&self) -> impl Iterator<Item = &Address> {
         self.sets
             .values()
             .filter(|set| set.founder.is_some())
@@ -223,7 +223,7 @@ impl<'a> Situation<'a> {
             .map(|(at, _)| at)
     }
 
-    pub fn report(&self) -> Report {
+    pub(super) fn report(&self) -> Report {
         let report = |(number, set): (&u16, &Remains<'_>)| {
             let founder = set.founder.map(|(_, founder)| founder);
             let missing = self.missing.get(number);
@@ -250,7 +250,11 @@ impl<'a> Situation<'a> {
     }
 
     /// The plan of each survivor. `name` is that of the new cluster, so that neither site adopts the other's map.
-    pub fn plans(&self, name: String, mut new_id: impl FnMut() -> u64) -> Vec<(Address, RecoveryPlan)> {
+    pub(super) fn plans(
+        &self,
+        name: String,
+        mut new_id: impl FnMut() -> u64,
+    ) -> Vec<(Address, RecoveryPlan)> {
         let policy = &self.newest.policy;
         let policy =
             ZonePolicy { revision: policy.revision + 1, ..policy.switched_to(&self.zone.to_owned()) };

@@ -9,13 +9,14 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::slot_of;
-use emberkeep_storage::{Condition, Expiry, inner::random::Random};
+use emberkeep_client::internal::slot_of;
+use emberkeep_storage::{Condition, Expiry, internal::random::Random};
 use tokio::time::{sleep, timeout};
 
 use super::world::{World, number_of};
 use crate::{
-    node::{Node, Put, error::Code},
+    error::Code,
+    node::{Node, Put},
     placement::Owner,
     tool::crash_test::{
         clock::Clock,
@@ -25,12 +26,12 @@ use crate::{
     },
 };
 
-pub const KEYS: u64 = 60;
+pub(super) const KEYS: u64 = 60;
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// How a run fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Symptom {
+pub(super) enum Symptom {
     /// One version names two writes, or one write has two versions.
     AmbiguousVersion,
     /// A client finds a key that must be absent.
@@ -41,9 +42,9 @@ pub enum Symptom {
     Unfinished,
 }
 
-pub type Failure = (Symptom, String);
+pub(super) type Failure = (Symptom, String);
 
-pub struct Clients {
+pub(super) struct Clients {
     world: Arc<World>,
     clock: Clock,
     calls: Mutex<BTreeMap<KeyId, Vec<Call>>>,
@@ -52,12 +53,12 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(world: Arc<World>) -> Arc<Clients> {
+    pub(super) fn new(world: Arc<World>) -> Arc<Clients> {
         let (calls, writes, are_done) = Default::default();
         Arc::new(Clients { world, clock: Clock::start(), calls, writes, are_done })
     }
 
-    pub async fn work(self: Arc<Self>, mut random: Random) {
+    pub(super) async fn work(self: Arc<Self>, mut random: Random) {
         while !self.are_done.load(Ordering::Relaxed) {
             sleep(Duration::from_micros(random.below(20_000))).await;
             let key = random.below(KEYS) as KeyId;
@@ -75,12 +76,14 @@ impl Clients {
     }
 
     /// One operation, which begins at this node. False if it certainly changed nothing.
-    pub async fn ask(&self, key: KeyId, ask: Ask, begin: usize) -> bool {
+    pub(super) async fn ask(&self, key: KeyId, ask: Ask, begin: usize) -> bool {
         let (asked, name, mut at) = (self.clock.now(), format!("key{key}"), begin);
         for _ in 0..5 {
             let Some((cluster, is_alive)) = self.world.running(at) else { return false };
             let (node, slot) = (&cluster.node, slot_of(name.as_bytes()));
-            let Ok(Ok(placement)) = timeout(PATIENCE, node.wait_for_owner(slot)).await else { return false };
+            let Ok(Ok(placement)) = timeout(PATIENCE, node.topology().wait_for_owner(slot)).await else {
+                return false;
+            };
             if let Some(Owner::Other(_, set)) = placement.as_ref().map(|placement| placement.owner(slot)) {
                 at = number_of(&set.nodes[0].http);
                 continue;
@@ -99,7 +102,7 @@ impl Clients {
         false
     }
 
-    pub fn check(&self) -> Result<(), Failure> {
+    pub(super) fn check(&self) -> Result<(), Failure> {
         let calls = self.calls.lock().unwrap();
         for (key, calls) in &*calls {
             let mut model = Model::new(false, true);
@@ -136,13 +139,13 @@ async fn perform(node: &Node, key: &[u8], ask: Ask) -> Result<Outcome, ()> {
             let put = Put { key, value, content_type: None, expiry, condition, level: None };
             let written = node.put(&put).await.map_err(|error| assert_eq!(error.code(), Code::Moving))?;
             let done = Outcome::Done { version: written.seq, created: None, expires_at: None };
-            Ok(node.wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
+            Ok(node.log().wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
         }
         Ask::Delete { .. } => {
             let deleted = node.delete(key, Condition::Always, None).await.map_err(drop)?;
             let Some(written) = deleted else { return Ok(Outcome::Absent) };
             let done = Outcome::Done { version: written.seq, created: None, expires_at: None };
-            Ok(node.wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
+            Ok(node.log().wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Moves that cannot advance: a fault is never repaired, or the writers are faster than the link.
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 use emberkeep_storage::Condition;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ async fn put(node: &Node, key: &str, value: Vec<u8>) -> bool {
     let put =
         Put { key: key.as_bytes(), value: value.into(), content_type: None, expiry, condition, level: None };
     let Ok(written) = node.put(&put).await else { return false };
-    node.wait_for(written.barrier).await.is_ok()
+    node.log().wait_for(written.barrier).await.is_ok()
 }
 
 /// Drains the third set into the second, and follows the advice of the first after a fault that lasts.
@@ -46,7 +46,7 @@ async fn end_after(fault: Fault) -> Result<(), Failure> {
         || first.node.monitor().own_operations().into_iter().find(|it| it.stalled && it.remedy.is_some());
     until(SETTLE_MAX, "a remedy", || stalled().is_some()).await?;
     assert_eq!(stalled().unwrap().kind, operations::Kind::Shrink);
-    let lost = first.node.placement().unwrap().map.sets[&(fault.party as u16 + 1)].slots.clone();
+    let lost = first.node.topology().placement().unwrap().map.sets[&(fault.party as u16 + 1)].slots.clone();
     let remedy = stalled().unwrap().remedy.unwrap();
     match remedy.split(' ').collect::<Vec<_>>()[1..] {
         ["forget", set, ..] if fault.kind != Kind::CutLink => {
@@ -97,7 +97,7 @@ async fn a_move_that_is_undone_deletes_no_key_of_the_slots_of_a_set_that_was_for
     for key in keys() {
         put(&third.node, &key, vec![]).await;
     }
-    let lost = first.node.placement().unwrap().map.sets[&2].slots.clone();
+    let lost = first.node.topology().placement().unwrap().map.sets[&2].slots.clone();
     drop(world.state().machines[1].running.take());
     until(SETTLE_MAX, "its silence", || !first.is_heard(2)).await.unwrap();
     world.state().piece_delay = Duration::from_secs(2);
@@ -121,7 +121,8 @@ async fn a_busy_slot_moves_over_a_slow_link_and_no_write_waits_for_a_second() {
     start_in_order(&world, 2).await.unwrap();
     world.state().piece_delay = Duration::from_millis(150);
     let [new, old] = [0, 1].map(|at| world.running(at).unwrap().0);
-    let is_served = |key: &String| old.node.placement().unwrap().served().has(slot_of(key.as_bytes()));
+    let is_served =
+        |key: &String| old.node.topology().placement().unwrap().served().has(slot_of(key.as_bytes()));
     let key = (0..KEYS)
         .map(|key| key.to_string())
         .filter(is_served)
@@ -135,7 +136,7 @@ async fn a_busy_slot_moves_over_a_slow_link_and_no_write_waits_for_a_second() {
             if old.node.topology().throttle().covers(slot_of(key.as_bytes())) {
                 old.node.topology().throttle().pass(LEN).await;
             }
-            old.node.wait_for_owner(slot_of(key.as_bytes())).await.unwrap();
+            old.node.topology().wait_for_owner(slot_of(key.as_bytes())).await.unwrap();
             longest = longest.max(begun.elapsed());
             if !put(&old.node, &key, vec![0; LEN]).await {
                 return longest;

@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::{
     Background, Components, Cursor, Key, Settings,
-    sim::{choice::Choice, clock::SimClock, disk::SimDisk},
+    internal::sim::{choice::Choice, clock::SimClock, disk::SimDisk},
 };
 use tokio::{
     runtime::Handle,
@@ -29,7 +29,7 @@ use crate::{
         visitor::Visitor,
     },
     node::{Node, Opening, replication::Names},
-    replica_set::members::Respond,
+    replica_set::peer_server::Respond,
 };
 
 const FIRST_PORT: u16 = 8000;
@@ -38,7 +38,7 @@ const FIRST_PORT: u16 = 8000;
 const REPAIR_AFTER: [Duration; 2] = [Duration::from_millis(1500), Duration::from_millis(6500)];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(super) enum Kind {
     Kill,
     PowerCut,
     /// The machine can neither send nor receive.
@@ -50,7 +50,7 @@ pub enum Kind {
 /// A fault that happens at the message with this number since the start of the change: before it arrives, or before its answer
 /// does.
 #[derive(Clone, Copy, Debug)]
-pub struct Fault {
+pub(super) struct Fault {
     pub message: u64,
     pub party: usize,
     pub kind: Kind,
@@ -60,7 +60,7 @@ pub struct Fault {
 /// A planted bug, which must be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::enum_variant_names, reason = "each is something that was left out")]
-pub enum Bug {
+pub(super) enum Bug {
     /// The old set continues to serve its slots.
     NotFrozen,
     /// The new set does not remove the leftovers of a cancelled move.
@@ -69,14 +69,14 @@ pub enum Bug {
     NotNumbered,
 }
 
-pub struct World {
+pub(super) struct World {
     seed: u64,
     bug: Option<Bug>,
     state: Mutex<Shape>,
 }
 
 #[derive(Default)]
-pub struct Shape {
+pub(super) struct Shape {
     pub machines: Vec<Machine>,
     pub fault: Option<Fault>,
     /// The fault is never repaired.
@@ -89,7 +89,7 @@ pub struct Shape {
     pub piece_delay: Duration,
 }
 
-pub struct Machine {
+pub(super) struct Machine {
     disk: SimDisk,
     /// How far the machine's system clock is ahead.
     skew_ms: i64,
@@ -97,7 +97,7 @@ pub struct Machine {
 }
 
 /// A process. When it is dropped, it does nothing more.
-pub struct Running {
+pub(super) struct Running {
     cluster: Arc<Cluster>,
     is_alive: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
@@ -114,49 +114,49 @@ fn address(at: usize) -> Address {
     Address::new("localhost", FIRST_PORT + at as u16)
 }
 
-pub fn number_of(address: &Address) -> usize {
+pub(super) fn number_of(address: &Address) -> usize {
     usize::from(address.port() - FIRST_PORT)
 }
 
 impl World {
     /// Machines with these clock skews, which do not run yet.
-    pub fn new(seed: u64, bug: Option<Bug>, skews_ms: &[i64]) -> Arc<World> {
+    pub(super) fn new(seed: u64, bug: Option<Bug>, skews_ms: &[i64]) -> Arc<World> {
         let machine = |skew_ms: &i64| Machine { disk: SimDisk::new(), skew_ms: *skew_ms, running: None };
         let state = Shape { machines: skews_ms.iter().map(machine).collect(), ..Shape::default() };
         Arc::new(World { seed, bug, state: Mutex::new(state) })
     }
 
-    pub fn clusters(&self) -> impl Iterator<Item = Arc<Cluster>> {
+    pub(super) fn clusters(&self) -> impl Iterator<Item = Arc<Cluster>> {
         (0..3).filter_map(|at| Some(self.running(at)?.0))
     }
 
     /// Whether no move holds a log, slows or freezes slots, or has left keys behind.
-    pub fn is_clean(&self) -> bool {
+    pub(super) fn is_clean(&self) -> bool {
         self.clusters().all(|cluster| {
             let node = &cluster.node;
             let served =
                 || node.engine().scan(Cursor::START, Key::from(b""), 1 << 16).wait().unwrap().entries.len();
             // A set that has left for good deletes nothing: if it was forgotten, its entries are the only copy.
-            let has_left = node.placement().is_some_and(|placement| {
+            let has_left = node.topology().placement().is_some_and(|placement| {
                 !placement.map.sets.contains_key(&placement.own)
                     && !node.topology().scaling().has_drained(placement.own)
             });
             cluster.export.lock().is_none()
                 && !node.topology().throttle().is_on()
-                && node.placement().is_none_or(|placement| placement.frozen.is_empty())
-                && served() as u64 == if has_left { 0 } else { node.stats().items }
+                && node.topology().placement().is_none_or(|placement| placement.frozen.is_empty())
+                && served() as u64 == if has_left { 0 } else { node.storage().stats().items }
         })
     }
 
-    pub fn is_at_rest(&self) -> bool {
+    pub(super) fn is_at_rest(&self) -> bool {
         self.clusters().all(|cluster| cluster.node.monitor().own_operations().is_empty()) && self.is_clean()
     }
 
-    pub fn state(&self) -> MutexGuard<'_, Shape> {
+    pub(super) fn state(&self) -> MutexGuard<'_, Shape> {
         self.state.lock().unwrap()
     }
 
-    pub fn start(self: &Arc<Self>, at: usize) {
+    pub(super) fn start(self: &Arc<Self>, at: usize) {
         let disk = self.state().machines[at].disk.clone();
         let clock = SimClock::new();
         clock.jump_wall(self.state().machines[at].skew_ms);
@@ -169,9 +169,9 @@ impl World {
         };
         let settings = Settings { segment_bytes: 1 << 20, stripes: Some(4), ..Settings::new("/data") };
         let node = Arc::new(Node::open(settings, components, Opening::Primary, Default::default()).unwrap());
-        node.set_names(Names { http: format!(":{}", FIRST_PORT + at as u16), resp: None });
+        node.log().set_names(Names { http: format!(":{}", FIRST_PORT + at as u16), resp: None });
         if at > 0 {
-            node.await_cluster();
+            node.topology().await_cluster();
         }
         let is_alive = Arc::new(AtomicBool::new(true));
         let wire = Wire { from: at, is_alive: is_alive.clone(), world: self.clone() };
@@ -191,7 +191,7 @@ impl World {
         self.state().machines[at].running = Some(Running { cluster, is_alive, tasks });
     }
 
-    pub fn running(&self, at: usize) -> Option<(Arc<Cluster>, Arc<AtomicBool>)> {
+    pub(super) fn running(&self, at: usize) -> Option<(Arc<Cluster>, Arc<AtomicBool>)> {
         let state = self.state();
         state
             .machines
@@ -251,7 +251,7 @@ struct Wire {
 
 impl Transport for Wire {
     fn status(&self, of: &Address) -> Probed {
-        let map = self.world.running(0).and_then(|(first, _)| first.node.placement());
+        let map = self.world.running(0).and_then(|(first, _)| first.node.topology().placement());
         let mut listed =
             map.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
         if self.from == 0 && number_of(of) != 0 && listed.all(|node| node.http != *of) {
@@ -290,7 +290,9 @@ impl Transport for Wire {
             if is_cut() || !is_alive.load(Ordering::SeqCst) {
                 return lost.await;
             }
-            if of.is_some() && cluster.node.placement().map(|placement| placement.map.cluster.clone()) != of {
+            if of.is_some()
+                && cluster.node.topology().placement().map(|placement| placement.map.cluster.clone()) != of
+            {
                 world.pass(message, false);
                 return Err("another cluster".to_owned());
             }
@@ -300,7 +302,7 @@ impl Transport for Wire {
                 && kind == ASK
                 && matches!(decode(&request), Ok(Request::Freeze(_)))
             {
-                return Ok(encode(&Reply::Frozen(cluster.node.stats().durable.0)).into());
+                return Ok(encode(&Reply::Frozen(cluster.node.storage().stats().durable.0)).into());
             }
             let visitor = Visitor::new(cluster, "localhost".to_owned());
             // The request is handled to the end, even if the caller has gone.

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
-        error::{Code, Error, Result},
         recovery::{RecoveryStep, Survivor},
         zone_state::ZonedSet,
     },
@@ -25,7 +25,7 @@ struct Link {
 
 impl Link {
     fn is_frozen(&self) -> bool {
-        self.old.placement().is_some_and(|placement| !placement.frozen.is_empty())
+        self.old.topology().placement().is_some_and(|placement| !placement.frozen.is_empty())
     }
 }
 
@@ -66,7 +66,7 @@ async fn lose_the_link_of(set: usize) {
         .store_zone_policy(ZonePolicy { voting: ["east".to_owned()].into(), ..ZonePolicy::default() })
         .await
         .unwrap();
-    let served = || old.node.placement().unwrap().served().len();
+    let served = || old.node.topology().placement().unwrap().served().len();
     let before = served();
     new.weigh(1, 3).await.unwrap();
     let (begun, step, mut frozen) = (Instant::now(), Duration::from_millis(10), Duration::ZERO);

@@ -9,18 +9,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    databases::DATABASES,
+    error::Error,
     http::{
         App, Shared,
         message::{error::Result, json::json_reply},
     },
     node::{
-        AckBarrier, DATABASES,
+        AckBarrier,
         access::{Grant, KeyInfo, NewKey, Pass, Right},
-        error::Error,
-        text::percent_decoded,
     },
     replies::node::{ApiKey, ApiKeys, CreatedKey},
     service::local::{Effect, Pending},
+    text::percent_decoded,
 };
 
 /// The longest body, which is far more than a name and a prefix need.
@@ -48,7 +49,7 @@ pub(crate) struct Revoked {
 }
 
 pub(crate) async fn list(State(app): Shared) -> Result<Response> {
-    let keys = app.node.list_keys()?.iter().map(describe).collect();
+    let keys = app.node.access().list_keys()?.iter().map(describe).collect();
     Ok(json_reply(ApiKeys { keys }))
 }
 
@@ -67,7 +68,7 @@ pub(crate) async fn add(
     let Wanted { name, role, prefix, databases } = wanted;
     let right = Right::parse(&role)?;
     let new = NewKey { name: name.clone(), right, prefix: prefix.into_bytes(), databases };
-    let (key, barrier) = app.node.add_key(new, &by.grant().name)?;
+    let (key, barrier) = app.node.access().add_key(new, &by.grant().name)?;
     share(&app, &barrier).await?;
     let mut response = json_reply(CreatedKey { name, role, key });
     *response.status_mut() = StatusCode::CREATED;
@@ -82,7 +83,7 @@ pub(crate) async fn revoke(
     let name = request.uri().path().strip_prefix("/v1/api-keys/").unwrap_or_default();
     let name = percent_decoded(name).and_then(|name| String::from_utf8(name).ok());
     let name = name.ok_or_else(|| Error::invalid("the name of a key must be percent-encoded UTF-8"))?;
-    let barrier = app.node.revoke_key(&name, &by.grant().name)?;
+    let barrier = app.node.access().revoke_key(&name, &by.grant().name)?;
     share(&app, &barrier).await?;
     let reply = json_reply(Revoked { revoked: name });
     Ok(Pending { reply, effect: Effect::Mixed, barrier: Some(barrier) })
@@ -90,8 +91,8 @@ pub(crate) async fn revoke(
 
 /// Sends the changed keys to the other replica sets of the cluster. A set that does not answer asks for them later.
 async fn share(app: &App, barrier: &AckBarrier) -> Result<()> {
-    if let Some(cluster) = app.cluster.as_ref().filter(|_| app.node.placement().is_some()) {
-        app.node.wait_for(*barrier).await?;
+    if let Some(cluster) = app.cluster.as_ref().filter(|_| app.node.topology().placement().is_some()) {
+        app.node.log().wait_for(*barrier).await?;
         cluster.tell_all().await;
     }
     Ok(())

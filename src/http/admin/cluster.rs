@@ -6,25 +6,20 @@ use axum::{
     extract::{Request, State},
     response::Response,
 };
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use crate::{
     cluster::{Cluster, Hint},
+    error::{Code, Error},
     http::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::{
-        Topology,
-        error::{Code, Error},
-        upgrade::FORMAT_MAX,
-    },
+    node::{Topology, upgrade::FORMAT_MAX},
     placement::{Advertised, Move, Placement, Set, zone_policy::ZoneState},
-    replies::{
-        cluster as reply,
-        cluster::{
-            Autoscale, Forgotten, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Upgraded, Weight, Zones,
-        },
+    replies::cluster::{
+        self as reply, Autoscale, Forgotten, ListedNode, ListedSet, Seat, SeatLag, SlotMove, Upgraded,
+        Weight, Zones,
     },
 };
 

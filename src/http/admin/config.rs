@@ -8,6 +8,7 @@ use axum::{
 use serde_json::{Map, Value};
 
 use crate::{
+    error::Error,
     http::{
         App, Shared,
         message::{
@@ -16,7 +17,7 @@ use crate::{
             query::Query,
         },
     },
-    node::{Node, access::Pass, error::Error, policy_name},
+    node::{Node, access::Pass, policy_name},
     replies::node::Config,
     settings::live::{Change, http_example},
 };
@@ -38,21 +39,22 @@ pub(crate) async fn patch(State(app): Shared, by: Extension<Pass>, request: Requ
 }
 
 fn config(app: &App) -> Config {
-    let settings = app.node.settings();
-    let min_write_level = if app.node.replication().leader_lease().allows_one() { "one" } else { "quorum" };
+    let settings = app.node.storage().settings();
+    let min_write_level =
+        if app.node.log().replication().leader_lease().allows_one() { "one" } else { "quorum" };
     Config {
-        eviction: policy_name(app.node.eviction()),
+        eviction: policy_name(app.node.storage().eviction()),
         eviction_at_start: policy_name(settings.eviction),
         eviction_scope: app.node.storage().policy().scope_name(),
         never_evict: app.node.live().key_rules().never_evict.iter().cloned().collect(),
-        max_bytes: app.node.stats().max_bytes,
-        max_items: app.node.stats().max_items,
+        max_bytes: app.node.storage().stats().max_bytes,
+        max_items: app.node.storage().stats().max_items,
         max_key_bytes: app.node.engine().max_key_bytes(),
         max_value_bytes: app.node.engine().max_value_bytes(),
-        rate_limit: app.node.rate_limit(),
+        rate_limit: app.node.access().rate_limit(),
         fsync: settings.fsync.as_str(),
         fsync_interval_ms: app.node.fsync_interval().map(|interval| interval.as_millis()),
-        min_write_level: app.node.is_member().then_some(min_write_level),
+        min_write_level: app.node.log().is_member().then_some(min_write_level),
     }
 }
 
@@ -101,7 +103,10 @@ mod tests {
         let node = Node::simulated();
         let body = br#"{"eviction":"wtinylfu","max_memory":"1MiB","rate_limit":7,"log_level":null}"#;
         parse(&node, body).unwrap().apply(&node, "a test", None).await.unwrap();
-        assert_eq!((policy_name(node.eviction()), node.stats().max_bytes), ("wtinylfu", Some(1 << 20)));
+        assert_eq!(
+            (policy_name(node.storage().eviction()), node.storage().stats().max_bytes),
+            ("wtinylfu", Some(1 << 20))
+        );
         assert_eq!(node.access().rate_limit(), Some(7));
     }
 }

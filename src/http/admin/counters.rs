@@ -98,9 +98,9 @@ pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response
 }
 
 pub(super) fn report(app: &App) -> FlatStats {
-    let (stats, settings) = (app.node.storage().reported_stats(), app.node.settings());
+    let (stats, settings) = (app.node.storage().reported_stats(), app.node.storage().settings());
     let reads = stats.hits + stats.misses;
-    let (acks, nodes) = app.node.replication().acks();
+    let (acks, nodes) = app.node.log().replication().acks();
     let hit_ratio = if reads == 0 { 0.0 } else { stats.hits as f64 / reads as f64 };
     FlatStats {
         reads: ReadStats { hits: stats.hits, misses: stats.misses, hit_ratio },
@@ -110,10 +110,10 @@ pub(super) fn report(app: &App) -> FlatStats {
         max_bytes: stats.max_bytes,
         evictions: stats.evictions,
         expired: stats.expired,
-        policy: policy_name(app.node.eviction()),
+        policy: policy_name(app.node.storage().eviction()),
         uptime_seconds: app.node.uptime().as_secs(),
         version: name::VERSION,
-        acks: app.node.is_member().then(|| format!("{acks}/{nodes}")),
+        acks: app.node.log().is_member().then(|| format!("{acks}/{nodes}")),
         fsync: settings.fsync.as_str(),
         term: stats.term,
         appended_seq: stats.appended.to_string(),

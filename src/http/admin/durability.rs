@@ -39,7 +39,7 @@ pub(crate) async fn durability(State(app): Shared, request: Request) -> Result<R
     Query::parse(request.uri().query(), &[])?;
     let (stats, restart) = (app.node.storage().reported_stats(), app.node.restart());
     Ok(json_reply(Durability {
-        fsync: app.node.settings().fsync.as_str(),
+        fsync: app.node.storage().settings().fsync.as_str(),
         applied_seq: stats.appended.to_string(),
         os_seq: stats.written.to_string(),
         durable_seq: stats.durable.to_string(),

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
+    error::Result as NodeResult,
+    export::{ExportName, NAME_DEFAULT},
     http::{
         App, Shared,
         message::{
@@ -19,10 +21,6 @@ use crate::{
             json::{JSON_OVERHEAD, json_reply, object},
             query::Query,
         },
-    },
-    node::{
-        error::Result as NodeResult,
-        export::{ExportName, NAME_DEFAULT},
     },
     service::local::{Effect, Pending},
 };
@@ -65,7 +63,7 @@ pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Respons
         return Err(app.node.topology().no_primary().into());
     }
     let saved = app.node.save(name.clone()).await?;
-    let part = app.node.placement().map(|placement| (placement.own, placement.map.sets.len()));
+    let part = app.node.topology().placement().map(|placement| (placement.own, placement.map.sets.len()));
     let message = part.filter(|(_, sets)| *sets > 1).map_or_else(
         || "saved".to_owned(),
         |(own, sets)| format!("saved only set {own} of {sets}: `emberkeep export` copies the whole cluster"),

@@ -12,6 +12,7 @@ use axum::{
 };
 
 use crate::{
+    error::Error,
     http::{
         Shared,
         message::{
@@ -21,7 +22,7 @@ use crate::{
         },
         peer::links,
     },
-    node::{Greeting, error::Error},
+    node::Greeting,
     replication::failover::{ASKS_REPLICAS, Search},
     sync::Mutex,
 };
@@ -37,7 +38,7 @@ pub(crate) async fn livez(request: Request) -> Result<Response> {
 
 pub(crate) async fn readyz(State(app): Shared, request: Request) -> Result<Response> {
     let is_verbose = Query::parse(request.uri().query(), &["verbose"])?.bytes("verbose").is_some();
-    let readiness = app.node.readiness();
+    let readiness = app.node.monitor().readiness();
     let mut response = match (readiness.refusal, is_verbose) {
         (None, false) => text("ok\n"),
         (_, true) => {

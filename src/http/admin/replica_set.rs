@@ -7,7 +7,7 @@ use axum::{
     http::header,
     response::Response,
 };
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::FutureExt;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -15,16 +15,13 @@ use serde_json::{Value, json};
 
 use super::cluster;
 use crate::{
+    error::{Code, Error},
     http::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
     name::header::MAP_ONLY,
-    node::{
-        Role, Status,
-        error::{Code, Error},
-        role_name,
-    },
+    node::{Role, Status, role_name},
     placement::Placement,
     replies::{cluster::Status as ClusterStatus, node::AnyVerdict, overview::Overview},
 };
@@ -72,15 +69,18 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     if !wants_only_map {
         app.node.topology().until_surveyed().await;
     }
-    let set = match (&app.members, app.node.placement()) {
+    let set = match (&app.members, app.node.topology().placement()) {
         (Some(members), _) => members.own().status().await,
         (None, Some(_)) => json!({}),
         // The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy.
         (None, None) if wants_only_map => app.members().map(|_| Value::Null)?,
         (None, None) => json!(alone(&app, &request)),
     };
-    let placement =
-        app.node.placement().map(|placement| as_reached(&app, &request, Arc::unwrap_or_clone(placement)));
+    let placement = app
+        .node
+        .topology()
+        .placement()
+        .map(|placement| as_reached(&app, &request, Arc::unwrap_or_clone(placement)));
     let zones = app.node.monitor().zones_of_sets();
     let spares = app.cluster.as_ref().map(|cluster| cluster.spares()).unwrap_or_default();
     let status = ClusterStatus {
@@ -101,22 +101,26 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
 pub(crate) async fn overview(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
     let asked = asked_at(&request).unwrap_or_else(|| Address::new("localhost", 80));
-    let own = Address::named(&app.node.names().http, asked.host()).unwrap_or(asked);
+    let own = Address::named(&app.node.log().names().http, asked.host()).unwrap_or(asked);
     let overview = crate::cluster::overview::overview(&app.node, app.cluster.as_deref(), own).await;
     Ok(json_reply(Overview { autoscale: cluster::describe_size(app.node.topology()), ..overview }))
 }
 
 fn alone(app: &App, request: &Request) -> Alone {
-    let (node, role) = (&app.node, app.node.role());
-    let own =
-        Address::named(&node.names().http, asked_at(request).as_ref().map_or("localhost", Address::host))
-            .ok();
-    let checks = node.health().checks.into_iter();
+    let (node, role) = (&app.node, app.node.log().role());
+    let own = Address::named(
+        &node.log().names().http,
+        asked_at(request).as_ref().map_or("localhost", Address::host),
+    )
+    .ok();
+    let checks = node.monitor().health().checks.into_iter();
     let problem =
         checks.filter(|(name, status, _)| ["log", "disk", "primary"].contains(name) && *status != Status::Ok);
     let problem = problem.map(|(name, _, text)| format!("{name}: {text}")).next();
-    let primary =
-        node.upstream().map_or_else(|| node.log().name(), |upstream| upstream.takes_writes().to_string());
+    let primary = node
+        .log()
+        .upstream()
+        .map_or_else(|| node.log().name(), |upstream| upstream.takes_writes().to_string());
     let state = if role == Role::Primary { "ready" } else { "following" };
     let member = OnlyMember {
         id: node.log().name(),
@@ -125,7 +129,13 @@ fn alone(app: &App, request: &Request) -> Alone {
         state,
         zone: node.topology().zone().map(|zone| zone.to_string()),
     };
-    Alone { primary, term: node.stats().term, nodes: [member], writable: problem.is_none(), problem }
+    Alone {
+        primary,
+        term: node.storage().stats().term,
+        nodes: [member],
+        writable: problem.is_none(),
+        problem,
+    }
 }
 
 /// The address that the client used to reach this node.
@@ -177,8 +187,8 @@ pub(crate) async fn transfer(State(app): Shared, request: Request) -> Result<Res
 
 /// Completes a change even if the client disconnects.
 pub(super) async fn to_the_end<T: Send + 'static>(
-    change: impl Future<Output = crate::node::error::Result<T>> + Send + 'static,
-) -> crate::node::error::Result<T> {
+    change: impl Future<Output = crate::error::Result<T>> + Send + 'static,
+) -> crate::error::Result<T> {
     let changed = tokio::spawn(change.boxed()).await;
     changed.map_err(|panic| Error::new(Code::Io, format!("the change failed: {panic}")))?
 }

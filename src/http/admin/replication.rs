@@ -48,11 +48,15 @@ pub(crate) fn report(node: &Node) -> Replication {
         },
     };
     Replication {
-        role: role_name(node.role()).to_owned(),
-        seq: node.stats().appended.to_string(),
-        staleness_ms: node.staleness().filter(|age| *age != AGE_UNKNOWN).map(|age| age.as_millis() as u64),
-        primary: node.upstream().map(|upstream| primary(node, &upstream)),
-        replicas: node.replicas().into_iter().map(replica).collect(),
+        role: role_name(node.log().role()).to_owned(),
+        seq: node.storage().stats().appended.to_string(),
+        staleness_ms: node
+            .log()
+            .staleness()
+            .filter(|age| *age != AGE_UNKNOWN)
+            .map(|age| age.as_millis() as u64),
+        primary: node.log().upstream().map(|upstream| primary(node, &upstream)),
+        replicas: node.log().replicas().into_iter().map(replica).collect(),
     }
 }
 
@@ -68,6 +72,6 @@ fn primary(node: &Node, upstream: &Upstream) -> Primary {
         redis: upstream.resp.as_ref().map(|resp| resp.authority()),
         state: state.to_owned(),
         detail,
-        heard_ms_ago: upstream.heard_at.map(|at| node.uptime_since(at).as_millis() as u64),
+        heard_ms_ago: upstream.heard_at.map(|at| node.storage().uptime_since(at).as_millis() as u64),
     }
 }

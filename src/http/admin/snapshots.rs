@@ -11,11 +11,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
+    error::Error,
     http::{
         Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::error::Error,
 };
 
 /// The verified snapshot.

@@ -18,11 +18,12 @@ use super::{
     replication,
 };
 use crate::{
+    databases::DATABASES,
     http::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::{DATABASES, access::Pass, recycled_bytes},
+    node::{access::Pass, recycled_bytes},
     replies::node::Replication,
     system::{self, Allowed, Heap, Resident},
 };
@@ -191,7 +192,7 @@ pub(crate) async fn stats(State(app): Shared, request: Request) -> Result<Respon
             version,
             acks,
             run_id: app.node.run_id().to_owned(),
-            redis: app.node.names().resp.clone(),
+            redis: app.node.log().names().resp.clone(),
             key_prefix: prefix.filter(|prefix| !prefix.is_empty()),
         },
         memory: memory(&app),
@@ -214,7 +215,7 @@ fn prediction(app: &App) -> Prediction {
 }
 
 fn memory(app: &App) -> MemoryStats {
-    let stats = app.node.stats();
+    let stats = app.node.storage().stats();
     let known = AccountedMemory {
         // As charged: keys, values, slots, table, timers, and the data of the eviction policy.
         entries: app.node.storage().resident_bytes(&stats),

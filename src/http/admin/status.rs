@@ -29,8 +29,8 @@ pub(crate) async fn root(State(app): Shared, request: Request) -> Result<Respons
          What the Redis port supports: {}\n",
         name::PRODUCT,
         name::VERSION,
-        status_name(app.node.health().status),
-        app.node.stats().items,
+        status_name(app.node.monitor().health().status),
+        app.node.storage().stats().items,
         name::REDIS_MANUAL_PATH,
     )))
 }
@@ -46,7 +46,7 @@ pub(crate) async fn redis_manual(State(app): Shared) -> Response {
 /// Replies with 200 for `ok` and `warn`, 503 for `fail`.
 pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Response> {
     Query::parse(request.uri().query(), &[])?;
-    let health = app.node.health();
+    let health = app.node.monitor().health();
     let checks = health.checks.iter().map(|(name, status, text)| {
         ((*name).to_owned(), json!(Check { status: status_name(*status).to_owned(), output: text.clone() }))
     });
@@ -54,7 +54,7 @@ pub(crate) async fn health(State(app): Shared, request: Request) -> Result<Respo
         status: status_name(health.status).to_owned(),
         verdict: Some(AnyVerdict::Known(app.node.monitor().verdict_with(&health))),
         node_id: app.node.log().name(),
-        role: role_name(app.node.role()).to_owned(),
+        role: role_name(app.node.log().role()).to_owned(),
         uptime_seconds: app.node.uptime().as_secs(),
         version: name::VERSION.to_owned(),
         checks: Some(checks.collect()),

@@ -10,11 +10,11 @@ use axum::{
 use super::replica_set::to_the_end;
 use crate::{
     cluster::{Cluster, recovery::Consent},
+    error::{Code, Error},
     http::{
         App, Shared,
         message::{error::Result, json::json_reply, query::Query},
     },
-    node::error::{Code, Error},
     placement::zone_policy::{ZonePolicy, parse_zone},
     replies::cluster::Recovery,
 };
@@ -54,7 +54,8 @@ fn zone_of(query: &Query) -> Result<String> {
 
 fn cluster_of(app: &App) -> Result<Arc<Cluster>> {
     app.node.topology().refuse_detached("it has no part in the zones")?;
-    let cluster = app.cluster.clone().filter(|_| app.members.is_some() || app.node.placement().is_some());
+    let cluster =
+        app.cluster.clone().filter(|_| app.members.is_some() || app.node.topology().placement().is_some());
     Ok(cluster.ok_or_else(|| {
         Error::new(Code::NoMember, "zones need a replica set: start the nodes with --peers")
     })?)

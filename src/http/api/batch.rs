@@ -14,6 +14,7 @@ use serde::{
 use serde_json::value::RawValue;
 
 use crate::{
+    error::{Error, Result as NodeResult},
     http::{
         Shared,
         message::{
@@ -26,16 +27,13 @@ use crate::{
             query::Query,
         },
     },
-    node::{
-        error::{Error, Result as NodeResult},
-        run_for,
-        text::Base64,
-    },
+    node::run_for,
     service::{
         batch::{OPS_MAX, Outcomes, check_len},
         call::{Action, Call, Context, Guard, Op, Outcome},
         local::{Effect, Pending},
     },
+    text::Base64,
 };
 
 #[derive(Deserialize, JsonSchema)]

@@ -21,6 +21,7 @@ use super::{
     values,
 };
 use crate::{
+    error::{Error, Result as NodeResult},
     http::{
         App, Shared,
         layers::caller::check_key,
@@ -35,17 +36,12 @@ use crate::{
             reply,
         },
     },
-    node::{
-        Condition, Entry, Expiry, Put, UnixMillis,
-        error::{Error, Result as NodeResult},
-        expiry::parse_ttl,
-        level_name, run_for,
-        text::Base64,
-    },
+    node::{Condition, Entry, Expiry, Put, UnixMillis, expiry::parse_ttl, level_name, run_for},
     service::{
         call::{BYTES, JSON, TEXT},
         local::{Effect, Pending},
     },
+    text::Base64,
 };
 
 /// The body of `POST /set`.
@@ -167,7 +163,7 @@ pub(crate) async fn get(State(app): Shared, request: Request) -> Result<Response
     }
     let entry = found.ok_or_else(Error::key_not_found)?;
     let value = app.service.render_value(&entry, &paging).await?;
-    let (now, described_entry) = (app.node.now(), entry.clone());
+    let (now, described_entry) = (app.node.storage().now(), entry.clone());
     let json = run_for(value.len(), move || Ok(to_json(&described(&described_entry, &value, now)))).await?;
     let mut response = json_text(json);
     headers::put_version(response.headers_mut(), &entry, None, &app.node);

@@ -11,11 +11,9 @@
 use axum::http::{HeaderMap, HeaderName, header};
 
 use crate::{
+    error::{Error, Result},
     http::message::representation,
-    node::{
-        Condition,
-        error::{Error, Result},
-    },
+    node::Condition,
 };
 
 /// The tags in a header.

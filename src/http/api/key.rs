@@ -4,7 +4,7 @@
 //! `.` and `..` are refused, because clients and proxies remove them from paths. `/v1/keys64/` accepts any key, as base64url
 //! without padding.
 
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
     text::{decode64, percent_decoded},
 };

@@ -12,6 +12,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
+    error::{Error, Result as NodeResult},
+    glob::{PATTERN_LEN_MAX, literal_prefix},
     http::{
         App, Shared,
         layers::caller::check_key,
@@ -21,14 +23,9 @@ use crate::{
             query::Query,
         },
     },
-    node::{
-        Cursor, DataType, Entry,
-        error::{Error, Result as NodeResult},
-        glob::{PATTERN_LEN_MAX, literal_prefix},
-        store::search::Search,
-        text::decode64,
-    },
+    node::{Cursor, DataType, Entry, store::search::Search},
     service::local::{Effect, Pending},
+    text::decode64,
 };
 
 /// Default number of keys in a page.
@@ -113,7 +110,7 @@ pub(crate) async fn list(State(app): Shared, request: Request) -> Result<Pending
         None => Cursor::START,
     };
     let (found, barrier) = app.node.search(search, cursor).await?;
-    let own = app.node.placement().map_or(0, |placement| placement.own);
+    let own = app.node.topology().placement().map_or(0, |placement| placement.own);
     let next = match found.next {
         Some(Cursor(place)) => Some(format!("{own}-{run}-{place}")),
         None => set_behind(&app, own).map(|set| format!("{set}--0")),
@@ -166,7 +163,7 @@ pub(crate) fn prefix_of(query: &Query) -> NodeResult<Vec<u8>> {
 }
 
 fn set_behind(app: &App, own: u16) -> Option<u16> {
-    app.node.placement()?.map.sets.keys().copied().find(|set| *set > own)
+    app.node.topology().placement()?.map.sets.keys().copied().find(|set| *set > own)
 }
 
 fn about<'a>(app: &App, entry: &'a Entry) -> ListedKey<'a> {

@@ -14,7 +14,7 @@ pub(super) mod batch;
 pub(super) mod compat;
 mod conditional;
 pub(super) mod explain;
-pub mod key;
+pub(crate) mod key;
 pub(super) mod listing;
 mod pages;
 pub(super) mod updates;

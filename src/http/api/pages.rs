@@ -11,13 +11,13 @@ use axum::{
 
 use super::conditional::{self, Precondition};
 use crate::{
+    error::{Error, Result as NodeResult},
     http::{
         App,
         message::{error::Result, headers, query::Query, reply, representation},
     },
     node::{
         Entry,
-        error::{Error, Result as NodeResult},
         store::page::{Page, PageCursor, Paging},
     },
 };

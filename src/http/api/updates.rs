@@ -12,14 +12,12 @@ use super::{
     values::{Named, expiry, put_reply},
 };
 use crate::{
+    error::{Code, Error},
     http::{
         App, Shared,
         message::{error::Result, headers, reply},
     },
-    node::{
-        Condition,
-        error::{Code, Error},
-    },
+    node::Condition,
     service::{
         call::{TEXT, UNCONDITIONAL},
         local::Pending,

@@ -19,6 +19,7 @@ use super::{
     pages::{self, Read},
 };
 use crate::{
+    error::{Error, Result as NodeResult},
     http::{
         App, Shared,
         layers::caller::check_key,
@@ -32,7 +33,6 @@ use crate::{
     },
     node::{
         Entry, Expiry, Key, Node, Put, Written,
-        error::{Error, Result as NodeResult},
         expiry::{parse_expires_at, parse_ttl},
         store::page::Paging,
     },
@@ -196,7 +196,7 @@ pub(super) fn expiry(query: &Query, node: &Node) -> NodeResult<Expiry> {
         (None, None, true) => Ok(Expiry::Keep),
         (None, None, false) => Ok(Expiry::Never),
         (Some(ttl), None, false) => parse_ttl(ttl),
-        (None, Some(at), false) => parse_expires_at(at, node.now()),
+        (None, Some(at), false) => parse_expires_at(at, node.storage().now()),
         _ => Err(Error::invalid("only one of ttl, expires_at and keepttl=true may be given")),
     }
 }

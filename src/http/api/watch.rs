@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::listing::prefix_of;
 use crate::{
+    error::{Error, Result as NodeResult},
     http::{
         Shared,
         message::{
@@ -22,10 +23,7 @@ use crate::{
         },
     },
     name::header::NO_PAST_VALUES,
-    node::{
-        changes::ChangePlace,
-        error::{Error, Result as NodeResult},
-    },
+    node::changes::ChangePlace,
     service::{
         call::Call,
         event::{Event, EventKind, Subscription, parse_since},

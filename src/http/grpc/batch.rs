@@ -16,13 +16,9 @@ use super::{
     wire::{self, framed, reply},
 };
 use crate::{
+    error::{Code, Error, Result},
     http::{App, message::json::body_len_max},
-    node::{
-        Expiry,
-        error::{Code, Error, Result},
-        expiry::ttl_of,
-        run_for,
-    },
+    node::{Expiry, expiry::ttl_of, run_for},
     service::{
         batch::{Outcomes, check_len},
         call::{Action, BYTES, Guard, Op, Outcome},

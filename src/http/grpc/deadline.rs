@@ -5,7 +5,7 @@ use std::{future::pending, time::Duration};
 use axum::http::HeaderMap;
 use tokio::time::{Instant, sleep_until};
 
-use crate::node::error::{Error, Result};
+use crate::error::{Error, Result};
 
 /// When the client gives up a call.
 #[derive(Clone, Copy, Debug, Default)]

@@ -12,8 +12,8 @@ use super::{
     wire::{SHORT_MAX, decode, framed, reply, stream},
 };
 use crate::{
+    error::{Code, Error, Result},
     http::App,
-    node::error::{Code, Error, Result},
 };
 
 /// The whole server, and its one service.
@@ -42,7 +42,7 @@ pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
     let service: String = decode(read(&app, request, SHORT_MAX).await?.1)?;
     let changes = try_unfold((app, service, permit, None), |(app, service, permit, sent)| async move {
         loop {
-            let (is_closing, now) = (app.node.is_closing(), status(&app, &service));
+            let (is_closing, now) = (app.node.monitor().is_closing(), status(&app, &service));
             if sent != Some(now) {
                 return Ok(Some((framed(&now), (app, service, permit, Some(now)))));
             }
@@ -56,7 +56,7 @@ pub(super) async fn watch(app: Arc<App>, request: Request) -> Result<Response> {
 }
 
 fn status(app: &App, service: &str) -> i32 {
-    match app.node.readiness().refusal {
+    match app.node.monitor().readiness().refusal {
         _ if !SERVICES.contains(&service) => SERVICE_UNKNOWN,
         None => SERVING,
         Some(_) => NOT_SERVING,

@@ -21,6 +21,7 @@ use super::{
     wire::{SHORT_MAX, decode, framed, framed_before, reply, stream},
 };
 use crate::{
+    error::{Code, Error, Result},
     http::{
         App,
         message::{
@@ -30,7 +31,6 @@ use crate::{
     },
     node::{
         Condition, Expiry, Level, Put,
-        error::{Code, Error, Result},
         expiry::{deadline_of, ttl_of},
         store::page::Paging,
     },
@@ -75,7 +75,7 @@ pub(super) async fn put(app: Arc<App>, request: Request) -> Result<Response> {
     let call = with_options(call, database, durability, consistency)?;
     let expiry = match lifetime {
         Some(Lifetime::TtlMs(ms)) => ttl_of(ms)?,
-        Some(Lifetime::ExpiresAtMs(at)) => deadline_of(at, app.node.now())?,
+        Some(Lifetime::ExpiresAtMs(at)) => deadline_of(at, app.node.storage().now())?,
         Some(Lifetime::KeepTtl(true)) => Expiry::Keep,
         Some(Lifetime::KeepTtl(false)) | None => Expiry::Never,
     };

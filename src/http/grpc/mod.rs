@@ -16,6 +16,7 @@ mod deadline;
 mod health;
 mod keys;
 #[rustfmt::skip]
+#[expect(unreachable_pub, reason = "generated")]
 #[expect(clippy::enum_variant_names, reason = "generated, with the names of the fields")]
 mod messages;
 mod reflection;
@@ -46,9 +47,9 @@ use super::{
     message::error::{Dialect, Failure},
     router::{row_of, unmatched},
 };
-use crate::node::{
-    access::Right,
+use crate::{
     error::{Code, Error, Result},
+    node::access::Right,
 };
 
 macro_rules! calls {

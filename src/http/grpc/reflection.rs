@@ -15,8 +15,8 @@ use super::{
     wire::{Frames, decode, framed, stream},
 };
 use crate::{
+    error::{Code, Error, Result},
     http::App,
-    node::error::{Code, Error, Result},
 };
 
 /// The descriptor of each file, and its bytes. No file imports another.

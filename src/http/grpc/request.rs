@@ -16,15 +16,13 @@ use super::{
     wire::{HEAD_LEN, frame_len, only_message},
 };
 use crate::{
+    error::{Code, Error, Result},
     http::{
         App,
         layers::{caller::API_KEY, observe::TRACEPARENT},
         message::{body::Peeked, headers::REQUEST_ID},
     },
-    node::{
-        Level,
-        error::{Code, Error, Result},
-    },
+    node::Level,
     service::call::{self, Call, Consistency},
 };
 

@@ -10,12 +10,12 @@ use futures_util::TryFutureExt;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::{
+    error::{Code, Error},
     http::{
         layers::{Next, Reply, Scope},
         message::error::Failure,
     },
     name,
-    node::error::{Code, Error},
 };
 
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");

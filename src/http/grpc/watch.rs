@@ -12,8 +12,8 @@ use super::{
     wire::{SHORT_MAX, decode, framed, stream},
 };
 use crate::{
+    error::{Error, Result},
     http::App,
-    node::error::{Error, Result},
     service::event::{Event, EventKind, PutEvent, Subscription, parse_since},
 };
 

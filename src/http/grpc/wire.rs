@@ -10,7 +10,7 @@ use http_body_util::StreamBody;
 use prost::Message;
 
 use super::{deadline::Deadline, status};
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 /// Length of a frame without its message.
 pub(super) const HEAD_LEN: usize = 5;

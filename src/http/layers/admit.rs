@@ -7,16 +7,14 @@ use futures_util::{TryFutureExt, future::Either};
 
 use super::{Next, Reply, Scope, caller::Caller, cors::Cors, origin};
 use crate::{
+    error::{Code, Error, Result},
     http::{
         App,
         endpoint::Timeout,
         message::{error::Failure, headers},
     },
     net::peers::{PUBLIC_KEY_REFUSED, Verdict},
-    node::{
-        access::Right,
-        error::{Code, Error, Result},
-    },
+    node::access::Right,
     service::call::{Admission, Kind},
 };
 

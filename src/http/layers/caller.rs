@@ -11,10 +11,10 @@ use axum::{
 };
 
 use crate::{
+    error::Result,
     node::{
         Key, Node,
         access::{Pass, Right},
-        error::Result,
     },
     service::call::Admission,
     sync::Mutex,
@@ -59,16 +59,18 @@ impl Caller {
     ) -> Result<Arc<Admission>> {
         let shown = secret_of(request);
         let mut known = self.known.lock();
-        let holds =
-            |known: &&LastAdmission| known.key.as_deref() == shown && node.is_current(&known.admission.pass);
+        let holds = |known: &&LastAdmission| {
+            known.key.as_deref() == shown && node.access().is_current(&known.admission.pass)
+        };
         if known.as_ref().filter(holds).is_none() {
             *known = None;
-            let admission = Arc::new(Admission { node: node.clone(), pass: node.pass(shown, self.address)? });
+            let admission =
+                Arc::new(Admission { node: node.clone(), pass: node.access().pass(shown, self.address)? });
             *known = Some(LastAdmission { key: shown.map(Box::from), admission });
         }
         let LastAdmission { admission, .. } = known.as_ref().expect("it was just set");
         admission.pass.grant().check(needs)?;
-        node.count_request(&admission.pass, self.address)?;
+        node.access().count_request(&admission.pass, self.address)?;
         Ok(admission.clone())
     }
 }

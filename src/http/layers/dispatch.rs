@@ -17,6 +17,7 @@ use serde::Deserialize;
 
 use super::{Next, Reply, Scope, caller::check_key};
 use crate::{
+    error::{Code, Error, Result},
     http::{
         App,
         api::{
@@ -35,10 +36,7 @@ use crate::{
         },
     },
     name::header::NO_PAST_VALUES,
-    node::{
-        access::{Pass, Right},
-        error::{Code, Error, Result},
-    },
+    node::access::{Pass, Right},
     service::{
         call::{Admission, Context, Kind},
         forward::{self, Hop},
@@ -113,7 +111,7 @@ async fn here(
     (is_from_member, is_stale): (bool, bool),
     handler: impl Future<Output = Reply>,
 ) -> Result<Response> {
-    let (writes, staleness) = (cx.kind.changes_state(), app.node.staleness());
+    let (writes, staleness) = (cx.kind.changes_state(), app.node.log().staleness());
     let work = pin!(async {
         let Ok(reply) = handler.await;
         Ok(pending::of(reply, writes))
@@ -229,7 +227,7 @@ async fn buffer(app: &App, request: &mut Request, limit: u64) -> Result<(Parts, 
 
 /// The replica set that must answer a request. Also checks that the client's API key covers its key or prefix.
 async fn target_of(app: &App, request: &mut Request, subject: Subject) -> Result<Target> {
-    let (query, is_in_cluster) = (request.uri().query(), app.node.placement().is_some());
+    let (query, is_in_cluster) = (request.uri().query(), app.node.topology().placement().is_some());
     let mut database = 0;
     // The handler reports errors in keys and bodies.
     let key = match subject {
@@ -291,6 +289,6 @@ struct AnyBody<'a> {
 
 async fn key_in_body(app: &App, request: &mut Request) -> Result<Option<Vec<u8>>> {
     let (_, body) = buffer(app, request, body_len_max(&app.node)).await?;
-    let body = serde_json::from_slice(emberkeep_client::input::without_bom(&body));
+    let body = serde_json::from_slice(emberkeep_client::internal::input::without_bom(&body));
     Ok(body.ok().and_then(|body: AnyBody<'_>| body_key(body.key, body.key64).ok()))
 }

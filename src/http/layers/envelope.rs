@@ -6,7 +6,7 @@ use axum::{
     extract::Request,
     http::{HeaderValue, StatusCode, header},
 };
-use emberkeep_client::PeerKey;
+use emberkeep_client::internal::PeerKey;
 use futures_util::TryFutureExt;
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     cors::{self, Cors},
 };
 use crate::{
-    config::HttpSettings,
+    error::{Code, Error},
     http::{
         api::watch,
         endpoint::Timeout,
@@ -25,11 +25,8 @@ use crate::{
     },
     name,
     net::peers::Peers,
-    node::{
-        Node,
-        error::{Code, Error},
-        traffic::Requests,
-    },
+    node::{Node, traffic::Requests},
+    settings::HttpSettings,
 };
 
 /// The state of the outer layers, which also run while the data is loaded.

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::{Next, Reply, Scope, caller::Caller, envelope::Edge};
 use crate::{
+    error::Code,
     http::{endpoint::Timeout, message::headers::REQUEST_ID},
-    node::error::Code,
 };
 
 /// W3C Trace Context. A replica passes it on to its primary, as it does with all headers that concern more than one
@@ -81,7 +81,7 @@ impl Entry {
                 // For admins, so with the key, but without the query, which can hold a value.
                 let words = [self.method.as_str(), self.uri.path()].map(str::as_bytes);
                 slow_log.add(
-                    node.now().0 / 1000,
+                    node.storage().now().0 / 1000,
                     took,
                     words.into_iter(),
                     self.client.to_string(),

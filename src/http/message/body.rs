@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::headers;
 use crate::{
+    error::{Code, Error, Result},
     net::budget::{Budget, Share},
-    node::error::{Code, Error, Result},
     service::call::Admission,
 };
 

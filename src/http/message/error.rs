@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::{json::to_json, representation};
 use crate::{
+    error::{Code, Error},
     name,
-    node::error::{Code, Error},
 };
 
 /// An error as the result of a handler.

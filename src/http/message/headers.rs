@@ -12,12 +12,9 @@ use axum::{
 
 use super::representation::{self, Form};
 use crate::{
+    error::{Code, Error, Result},
     name,
-    node::{
-        Entry, Level, Node, UnixMillis, Written,
-        error::{Code, Error, Result},
-        level_name,
-    },
+    node::{Entry, Level, Node, UnixMillis, Written, level_name},
     service::{
         call::{BYTES, Consistency, Seq},
         local::{Effect, Pending},
@@ -200,7 +197,7 @@ pub(crate) fn put_version(map: &mut HeaderMap, entry: &Entry, form: Form, node: 
 
 fn put_deadline(map: &mut HeaderMap, deadline: Option<UnixMillis>, node: &Node) {
     if let Some(at) = deadline {
-        let now = node.now();
+        let now = node.storage().now();
         map.insert(EXPIRES_AT, HeaderValue::from(at.0));
         map.insert(TTL_MS, HeaderValue::from(at.0.saturating_sub(now.0)));
     }

@@ -7,20 +7,17 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
-use emberkeep_client::input;
+use emberkeep_client::internal::input;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::reply;
 use crate::{
-    node::{
-        Expiry, Node,
-        error::{Code, Error, Result},
-        expiry::parse_ttl,
-        text::{Base64, decode64, either},
-    },
+    error::{Code, Error, Result},
+    node::{Expiry, Node, expiry::parse_ttl},
     service::call::{BYTES, JSON, TEXT},
+    text::{Base64, decode64, either},
 };
 
 /// Room for names and numbers around a key and a value.

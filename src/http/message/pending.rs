@@ -51,7 +51,7 @@ pub(crate) fn is_single_write(reply: &Response) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::error::Error;
+    use crate::error::Error;
 
     #[test]
     fn a_pending_reply_passes_axum_with_its_effect_and_barrier() {

@@ -1,6 +1,6 @@
 //! Query parameters. Unknown and repeated ones are errors: if a mistyped `tll=60` were ignored, the entry would never expire.
 
-use crate::node::{
+use crate::{
     error::{Error, Result},
     text::percent_decoded,
 };

@@ -8,9 +8,9 @@
 
 use axum::http::{HeaderMap, HeaderValue, header};
 
-use crate::node::{
-    Codec, Entry,
+use crate::{
     error::{Code, Error, Result},
+    node::{Codec, Entry},
 };
 
 /// Separates the version from the coding in an ETag.

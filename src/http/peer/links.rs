@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderValue, Uri},
     response::Response,
 };
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::{
     log::{refuse_old_node, remote_host},
@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     cluster,
+    error::{Code, Error},
     http::{
         Shared,
         layers::caller::Caller,
@@ -25,12 +26,7 @@ use crate::{
         server::guarded::{into_stream, take_over},
     },
     net::tunnel::{self, Origin},
-    node::{
-        Greeting, Role,
-        access::Pass,
-        error::{Code, Error},
-        replication::show_id,
-    },
+    node::{Greeting, Role, access::Pass, replication::show_id},
     replica_set::{FormerMember, message::PROTOCOL},
     replication::messages,
 };
@@ -56,8 +52,8 @@ pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result
 }
 
 pub(crate) async fn hello(State(app): Shared, request: Request) -> Result<Response> {
-    note_caller(app.node.greeting(), request.uri(), &remote_host(&request))?;
-    greet(app.node.greeting(), "this node was not started with --peers")
+    note_caller(app.node.topology().greeting(), request.uri(), &remote_host(&request))?;
+    greet(app.node.topology().greeting(), "this node was not started with --peers")
 }
 
 /// Records the address of the node that sends a greeting. `host`: the source address of its connection.
@@ -87,7 +83,7 @@ pub(crate) async fn cluster_link(State(app): Shared, mut request: Request) -> Re
     let query = Query::parse(request.uri().query(), &["of"])?;
     refuse_api_key(&request, "the nodes of a cluster")?;
     if let Some(of) = query.text("of")?
-        && app.node.placement().is_none_or(|placement| placement.map.cluster != of)
+        && app.node.topology().placement().is_none_or(|placement| placement.map.cluster != of)
     {
         return Err(Error::new(Code::NoMember, "a node of another cluster has this address now").into());
     }
@@ -121,7 +117,7 @@ pub(crate) async fn tunnel(State(app): Shared, mut request: Request) -> Result<R
         .ok_or_else(|| Error::invalid("the parameters ip and port are required"))?;
     let client = SocketAddr::new(client_ip(ip, Caller::of(&request).address), port);
     let origin = Origin { client, member: parsed(&query, "member")? };
-    if app.node.role() != Role::Primary {
+    if app.node.log().role() != Role::Primary {
         return Err(Error::new(Code::ReadOnly, "this node is not the primary").into());
     }
     if query.text("of")? != app.node.engine().data_set().ok().map(|of| show_id(of.id)).as_deref() {

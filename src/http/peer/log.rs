@@ -24,11 +24,12 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use futures_util::stream::try_unfold;
 
 use super::upgrade;
 use crate::{
+    error::{Code, Error},
     http::{
         Shared,
         layers::caller::Caller,
@@ -38,7 +39,6 @@ use crate::{
     node::{
         ConfigStore, Lsn, Node,
         access::Pass,
-        error::{Code, Error},
         replication::Advertised,
         run_blocking,
         upgrade::{FORMAT_HEADER, FORMAT_MIN, too_new},
@@ -104,7 +104,7 @@ fn note_caller(node: &Node, query: &str, host: &str) -> Result<()> {
     let query = Query::parse(Some(query), &[role, "data_set", "run_id"])?;
     let text = |name| query.text(name).map(Option::unwrap_or_default);
     let caller = Address::named(text(role)?, host).map_err(Error::invalid)?;
-    if !node.is_member()
+    if !node.log().is_member()
         && text("run_id")? != node.run_id()
         && sources::is_own_data_set(node, text("data_set")?)
     {
@@ -242,7 +242,7 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
     let source = app.source.clone();
     Ok(upgrade::switch(&mut request, PROTOCOL, move |io| {
         let open = move || take_over(io);
-        if let Err(error) = source::ship_in_thread_to(source, open, log, (reader, format_max), place) {
+        if let Err(error) = source::ship_in_thread(source, open, log, (reader, format_max), place) {
             tracing::warn!("a replica cannot be served: {error}");
         }
     }))
@@ -251,7 +251,7 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
 pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Response> {
     let Notice { successor, data_set, term } = notice(request.uri().query(), "http", &remote_host(&request))?;
     let node = app.node.clone();
-    run_blocking(move || node.succeeded_by(successor, &data_set, term)).await?;
+    run_blocking(move || node.topology().succeeded_by(successor, &data_set, term)).await?;
     Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
 }
 

@@ -9,8 +9,8 @@ use axum::{
 use hyper::upgrade::Upgraded;
 
 use crate::{
+    error::{Error, Result},
     http::message::reply,
-    node::error::{Error, Result},
 };
 
 /// Checks that the client offers `protocol`. A newer release may offer several, and uses the one in the reply.

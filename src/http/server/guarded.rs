@@ -21,8 +21,8 @@ use tokio::{
 };
 
 use crate::{
-    config::HttpSettings,
     net::{discard::Discard, stream::Stream},
+    settings::HttpSettings,
 };
 
 /// A socket with a write timeout and a graceful close.
@@ -40,7 +40,7 @@ impl Guarded {
     pub(crate) fn new(stream: Stream, settings: &HttpSettings) -> Guarded {
         // Writes do not notice a vanished client while the kernel's send buffer has room.
         let limit = settings.stall_deadline;
-        if let Err(error) = emberkeep_client::close_when_unacknowledged(stream.socket(), limit) {
+        if let Err(error) = emberkeep_client::internal::close_when_unacknowledged(stream.socket(), limit) {
             tracing::debug!("cannot set TCP_USER_TIMEOUT: {error}");
         }
         Guarded {
@@ -134,6 +134,6 @@ fn leave_http(upgraded: Upgraded) -> io::Result<Guarded> {
         return Err(io::Error::other("the client did not wait for the upgrade"));
     }
     // From now on the connection may be idle for hours.
-    emberkeep_client::probe_when_silent(guarded.io.inner().socket())?;
+    emberkeep_client::internal::probe_when_silent(guarded.io.inner().socket())?;
     Ok(Guarded { stall: None, discard: None, ..guarded })
 }

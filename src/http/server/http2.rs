@@ -72,7 +72,7 @@ pub(super) async fn run(
 ) {
     let Http { settings, .. } = &thread.port.0;
     // A stream may be silent for hours, so nothing else would notice a client that has vanished.
-    emberkeep_client::probe_when_silent(stream.socket()).ok();
+    emberkeep_client::internal::probe_when_silent(stream.socket()).ok();
     let io = Guarded::new(stream, settings);
     let load = Rc::new(Load::new());
     let handler = service_fn(|request| {

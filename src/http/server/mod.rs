@@ -28,7 +28,6 @@ use super::{
     router::Shortcut,
 };
 use crate::{
-    config::HttpSettings,
     net::{
         listeners::Listeners,
         port::{Limits, Port, Protocol, Stop},
@@ -36,6 +35,7 @@ use crate::{
         tls::Tls,
     },
     node::group_commit::GroupCommit,
+    settings::HttpSettings,
 };
 
 /// The largest header block. The longest key fits, even with every byte escaped.

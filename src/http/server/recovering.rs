@@ -8,12 +8,12 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use emberkeep_client::PeerKey;
+use emberkeep_client::internal::PeerKey;
 use tower::{ServiceBuilder, service_fn};
 
 use super::{Http, Routers};
 use crate::{
-    config::HttpSettings,
+    error::{Code, Error},
     http::{
         admin::probes::Loading,
         endpoint::{Endpoint, Handler},
@@ -28,10 +28,9 @@ use crate::{
         peer::{links, log},
         router, ui,
     },
-    net::listeners::Listeners,
-    net::{peers::Verdict, port::Port, tls::Tls},
-    node::error::{Code, Error},
+    net::{listeners::Listeners, peers::Verdict, port::Port, tls::Tls},
     service::call::Kind,
+    settings::HttpSettings,
 };
 
 /// How long open connections may delay the hand-over to the server that is ready.

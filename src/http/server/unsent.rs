@@ -37,7 +37,7 @@ pub(super) struct UnsentBytes {
 }
 
 impl UnsentBytes {
-    pub fn new(client: SocketAddr) -> Arc<UnsentBytes> {
+    pub(super) fn new(client: SocketAddr) -> Arc<UnsentBytes> {
         Arc::new(UnsentBytes {
             client,
             bytes: AtomicUsize::new(0),
@@ -48,7 +48,7 @@ impl UnsentBytes {
     }
 
     /// Counts a piece of a reply until the result is dropped.
-    pub fn count(self: &Arc<Self>, bytes: Bytes) -> Counted {
+    pub(super) fn count(self: &Arc<Self>, bytes: Bytes) -> Counted {
         let len = bytes.len();
         if len < COUNTED_MIN {
             return Counted(bytes, None);
@@ -59,12 +59,12 @@ impl UnsentBytes {
     }
 
     /// Counts each piece of a body.
-    pub fn count_body(self: &Arc<Self>, body: Body) -> CountedBody {
+    pub(super) fn count_body(self: &Arc<Self>, body: Body) -> CountedBody {
         CountedBody(body, self.clone())
     }
 
     /// Reports to the budget. Resolves when the connection must end.
-    pub async fn exceeds(self: &Arc<Self>, budget: &Unread) {
+    pub(super) async fn exceeds(self: &Arc<Self>, budget: &Unread) {
         loop {
             self.added.notified().await;
             let _reported = Reported(self, budget);

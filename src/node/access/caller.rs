@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Access, OPERATOR, Pass, login::Claim};
-use crate::node::{
-    configuration::users::{DEFAULT_USER, User, Users},
+use crate::{
     error::{Code, Error, Result},
+    node::configuration::users::{DEFAULT_USER, User, Users},
 };
 
 /// A [`Pass`], as it travels to another node.
@@ -38,7 +38,7 @@ impl Pass {
 impl Access {
     /// # Errors
     /// `PermissionDenied` unless the users and keys of this node admit the caller.
-    pub fn check_caller(&self, caller: &Caller) -> Result<()> {
+    pub(crate) fn check_caller(&self, caller: &Caller) -> Result<()> {
         self.check_as(caller, self.keys().users.get(&caller.name).map(|user| &**user))
     }
 

@@ -43,7 +43,7 @@ impl Access {
     }
 
     /// Sends the revision requests of logins, and retries them while their connections last. Never returns.
-    pub async fn confirm_logins(self: Arc<Self>) {
+    pub(crate) async fn confirm_logins(self: Arc<Self>) {
         let (questions, mut open) = (&self.questions, Vec::<Weak<OnceLock<u64>>>::new());
         loop {
             if open.is_empty() {

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 use tokio::time::sleep;
 
 use super::Access;
@@ -31,7 +31,7 @@ pub(super) struct FirstContact {
 
 impl Access {
     /// Begins to hold requests. The returned task notices the contact even without requests, so that no later failover waits.
-    pub fn hold_until_first_contact(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn hold_until_first_contact(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
         let access = self.clone();
         access.first_contact.is_due.store(!access.topology.is_detached(), Ordering::Relaxed);
         async move {
@@ -42,7 +42,7 @@ impl Access {
     }
 
     /// Notes that this primary has the decisions of the first set, or could not reach it.
-    pub fn note_first_set_asked(&self) {
+    pub(crate) fn note_first_set_asked(&self) {
         self.first_contact.has_asked_first_set.store(true, Ordering::Relaxed);
     }
 

@@ -2,11 +2,11 @@
 
 use emberkeep_storage::Key;
 
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 /// The permission level of a client. Each right includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Right {
+pub(crate) enum Right {
     /// See whether the server works. No key is needed.
     Anyone,
     /// Read entries and numbers.
@@ -19,7 +19,7 @@ pub enum Right {
 
 impl Right {
     /// The name of the role on the command line and in replies.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Right::Anyone => "none",
             Right::Reader => "read",
@@ -32,7 +32,7 @@ impl Right {
     ///
     /// # Errors
     /// `InvalidArgument`, with the valid roles.
-    pub fn parse(name: &str) -> Result<Right> {
+    pub(crate) fn parse(name: &str) -> Result<Right> {
         let known =
             [Right::Reader, Right::Writer, Right::Admin].into_iter().find(|right| right.name() == name);
         known.ok_or_else(|| Error::invalid(format!("a role is read, write or admin, got={name:?}")))
@@ -41,7 +41,7 @@ impl Right {
 
 /// The role of an API key, and the data that the key may access.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub(crate) struct Grant {
     /// The name of the key.
     pub name: String,
     /// The role of the key.
@@ -54,7 +54,7 @@ pub struct Grant {
 
 impl Grant {
     /// Whether the grant is restricted to a part of the data.
-    pub fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         !self.prefix.is_empty() || !self.databases.is_empty()
     }
 
@@ -62,7 +62,7 @@ impl Grant {
     ///
     /// # Errors
     /// `PermissionDenied`, with the role that is needed.
-    pub fn check(&self, right: Right) -> Result<()> {
+    pub(crate) fn check(&self, right: Right) -> Result<()> {
         if self.right >= right {
             return Ok(());
         }
@@ -78,7 +78,7 @@ impl Grant {
     ///
     /// # Errors
     /// `PermissionDenied`, with the part of the data that it covers.
-    pub fn check_key(&self, key: Key<'_>) -> Result<()> {
+    pub(crate) fn check_key(&self, key: Key<'_>) -> Result<()> {
         self.check_database(key.namespace)?;
         self.check_name(key.bytes)
     }
@@ -87,7 +87,7 @@ impl Grant {
     ///
     /// # Errors
     /// As [`check_key`](Self::check_key).
-    pub fn check_name(&self, name: &[u8]) -> Result<()> {
+    pub(crate) fn check_name(&self, name: &[u8]) -> Result<()> {
         if name.starts_with(&self.prefix) {
             return Ok(());
         }
@@ -99,7 +99,7 @@ impl Grant {
     ///
     /// # Errors
     /// As [`check_key`](Self::check_key).
-    pub fn check_database(&self, database: u16) -> Result<()> {
+    pub(crate) fn check_database(&self, database: u16) -> Result<()> {
         if self.databases.is_empty() || self.databases.contains(&database) {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use std::{collections::HashSet, hash::BuildHasher, net::IpAddr, time::Duration};
 
 use super::throttle::Throttle;
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     sync::Mutex,
 };
 
@@ -34,7 +34,7 @@ impl Default for Guesses {
 impl Guesses {
     /// # Errors
     /// `RateLimited`: the secret must not be compared.
-    pub fn check(&self, guesser: &Guesser, now: Duration) -> Result<()> {
+    pub(super) fn check(&self, guesser: &Guesser, now: Duration) -> Result<()> {
         self.throttle.check(guesser, now).map_err(|wait| {
             let what = "too many wrong keys or passwords from this address";
             Error::new(Code::RateLimited, format!("{what}, try again in {} ms", wait.as_millis() + 1))
@@ -42,7 +42,7 @@ impl Guesses {
     }
 
     /// Counts a wrong secret. Returns whether it is new.
-    pub fn count(&self, guesser: Guesser, secret: &[u8], now: Duration) -> bool {
+    pub(super) fn count(&self, guesser: Guesser, secret: &[u8], now: Duration) -> bool {
         let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {
             known.clear();

@@ -8,18 +8,16 @@
 
 use std::sync::Arc;
 
-use emberkeep_client::peer::nonce;
+use emberkeep_client::internal::peer::nonce;
 use emberkeep_storage::AckBarrier;
 
 use super::{Access, Grant, Right, hash};
 use crate::{
-    node::{
-        DATABASES,
-        configuration::document::{StoredKey, refuse_if_fenced},
-        error::{Code, Error, Result},
-        text::{decode64, encode64},
-    },
+    databases::DATABASES,
+    error::{Code, Error, Result},
+    node::configuration::document::{StoredKey, refuse_if_fenced},
     placement::FIRST,
+    text::{decode64, encode64},
 };
 
 /// More keys would not fit into the configuration of the data set.
@@ -32,7 +30,7 @@ pub(super) const BEGIN: &str = "ek_";
 
 /// A key to create.
 #[derive(Clone, Debug)]
-pub struct NewKey {
+pub(crate) struct NewKey {
     /// The unique name of the key: 1 to 64 letters, digits, `.`, `_` and `-`.
     pub name: String,
     /// The rights of the key.
@@ -45,7 +43,7 @@ pub struct NewKey {
 
 /// A key without its secret.
 #[derive(Clone, Debug)]
-pub struct KeyInfo {
+pub(crate) struct KeyInfo {
     /// The `ID` in the key.
     pub id: String,
     /// The rights of the key.
@@ -73,7 +71,7 @@ pub(super) fn id_of(secret: &[u8]) -> Option<&str> {
 
 impl Access {
     /// Records in the data set that clients need keys.
-    pub fn mark_protected(&self) -> Result<()> {
+    pub(crate) fn mark_protected(&self) -> Result<()> {
         let ((), barrier) = self.config.change_document(|document| {
             let is_new = !std::mem::replace(&mut document.is_protected, true);
             // A stale map with a raised epoch could win over the current one. The end of the fence raises it.
@@ -89,7 +87,7 @@ impl Access {
     }
 
     /// Creates a key and returns it.
-    pub fn add_key(&self, key: NewKey, by: &str) -> Result<(String, AckBarrier)> {
+    pub(crate) fn add_key(&self, key: NewKey, by: &str) -> Result<(String, AckBarrier)> {
         check(&key)?;
         if self.user(&key.name).is_some() {
             return Err(Error::invalid(format!("a user of the Redis port has this name, name={}", key.name)));
@@ -124,7 +122,7 @@ impl Access {
     }
 
     /// Revokes the key with this name or id.
-    pub fn revoke_key(&self, name: &str, by: &str) -> Result<AckBarrier> {
+    pub(crate) fn revoke_key(&self, name: &str, by: &str) -> Result<AckBarrier> {
         let barrier = self.change_keys(|keys| {
             let at = keys.iter().position(|key| key.name == name || key.id == name);
             let at = at.ok_or_else(|| {
@@ -138,7 +136,7 @@ impl Access {
     }
 
     /// All keys, in the order of their creation.
-    pub fn list_keys(&self) -> Result<Vec<KeyInfo>> {
+    pub(crate) fn list_keys(&self) -> Result<Vec<KeyInfo>> {
         let keys = self.config.document()?.keys;
         let shown = |key: StoredKey| {
             let (_, grant) = grant(&key)?;

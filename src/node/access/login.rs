@@ -11,10 +11,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{Access, Grant, OPERATOR, Pass, Right, Table, confirm::Answer, hash, keys, not_yet_known};
-use crate::node::{
-    configuration::users::{DEFAULT_USER, User, Users, hex_hash},
+use crate::{
     error::{Code, Error, Result},
-    report::{Check, Status},
+    node::{
+        configuration::users::{DEFAULT_USER, User, Users, hex_hash},
+        report::{Check, Status},
+    },
 };
 
 /// The login of a connection as a user.
@@ -46,7 +48,7 @@ pub(super) struct Claim {
 }
 
 impl Login {
-    pub fn claim(&self, has_logged_in: bool) -> Claim {
+    pub(super) fn claim(&self, has_logged_in: bool) -> Claim {
         let Proof { hash, accepted_at, answer } = &*self.proof;
         let confirms = |answer: &Answer| {
             answer.get().is_some_and(|revision| *revision <= accepted_at.load(Ordering::Relaxed))
@@ -62,16 +64,16 @@ impl Login {
 
 impl Access {
     /// Returns the effective user, taking the API keys into account.
-    pub fn user_in(&self, users: &Users, name: &str) -> Option<User> {
+    pub(crate) fn user_in(&self, users: &Users, name: &str) -> Option<User> {
         let user = if name == DEFAULT_USER { users.default_user() } else { users.all.get(name)?.clone() };
         Some(User { is_on: self.is_on(name, &user), ..user })
     }
 
-    pub fn user(&self, name: &str) -> Option<User> {
+    pub(crate) fn user(&self, name: &str) -> Option<User> {
         self.keys().users.get(name).map(|user| User { is_on: self.is_on(name, user), ..User::clone(user) })
     }
 
-    pub fn user_names(&self) -> Vec<String> {
+    pub(crate) fn user_names(&self) -> Vec<String> {
         self.keys().users.keys().cloned().collect()
     }
 
@@ -99,22 +101,22 @@ impl Access {
     }
 
     /// Whether a client of the Redis port must log in.
-    pub fn requires_password(&self) -> bool {
+    pub(crate) fn requires_password(&self) -> bool {
         !self.accepts(DEFAULT_USER, &self.keys().users[DEFAULT_USER], None)
     }
 
     /// Whether this member still copies the data, and so cannot tell whether its set has a password.
-    pub fn awaits_users(&self) -> bool {
+    pub(crate) fn awaits_users(&self) -> bool {
         self.log.awaits_data()
     }
 
     /// Whether protected mode turns this client of the Redis port away.
-    pub fn is_protected_from(&self, from: IpAddr) -> bool {
+    pub(crate) fn is_protected_from(&self, from: IpAddr) -> bool {
         self.is_stranger(from) && !self.requires_password()
     }
 
     /// The pass of a client of the Redis port that has not logged in.
-    pub fn default_pass(&self, from: IpAddr) -> Option<Pass> {
+    pub(crate) fn default_pass(&self, from: IpAddr) -> Option<Pass> {
         if self.requires_password() { None } else { self.user_pass(DEFAULT_USER, None, from) }
     }
 
@@ -135,7 +137,7 @@ impl Access {
 
     /// # Errors
     /// As [`pass`](Self::pass). Wrong passwords are counted for each pair of address and user.
-    pub fn log_in(&self, name: &str, password: &[u8], from: IpAddr) -> Result<Pass> {
+    pub(crate) fn log_in(&self, name: &str, password: &[u8], from: IpAddr) -> Result<Pass> {
         let refused =
             || Error::new(Code::Unauthenticated, "invalid username-password pair or user is disabled.");
         let is_meant = |key: &str| name == DEFAULT_USER || name == key;
@@ -186,7 +188,7 @@ impl Access {
 
     /// Whether the primary had newer users at this login than this node has now, and they are not about to arrive.
     #[inline]
-    pub fn lacks_users_for(&self, pass: &Pass) -> bool {
+    pub(crate) fn lacks_users_for(&self, pass: &Pass) -> bool {
         let Some(Proof { accepted_at, answer: Some(answer), .. }) =
             pass.login.as_ref().map(|login| &*login.proof)
         else {

@@ -50,18 +50,21 @@ use self::{
     table::{AccessVersion, Table},
     throttle::Throttle,
 };
-pub use self::{
+pub(crate) use self::{
     grant::{Grant, Right},
     keys::{KeyInfo, NewKey},
 };
 use super::{
     configuration::{ConfigStore, users::DEFAULT_USER},
-    error::{Code, Error, Result},
     replication::ReplicatedLog,
     storage::Storage,
     topology::Topology,
 };
-use crate::{placement::FIRST, sync::Mutex};
+use crate::{
+    error::{Code, Error, Result},
+    placement::FIRST,
+    sync::Mutex,
+};
 
 /// Minimum length of the operator's key. A shorter one could be guessed.
 const OPERATOR_KEY_MIN: usize = 16;
@@ -72,7 +75,7 @@ const HELD_POLL: Duration = Duration::from_millis(10);
 
 /// Proof that a client has shown a key, or needs none.
 #[derive(Clone, Debug)]
-pub struct Pass {
+pub(crate) struct Pass {
     grant: Arc<Grant>,
     /// The id of the key; `None` if the client needed none.
     id: Option<Arc<str>>,
@@ -91,12 +94,12 @@ impl Pass {
     }
 
     /// What the client may do.
-    pub fn grant(&self) -> &Arc<Grant> {
+    pub(crate) fn grant(&self) -> &Arc<Grant> {
         &self.grant
     }
 
     /// Whether the client has shown a key. False if it needed none.
-    pub fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.id.is_some()
     }
 }
@@ -200,7 +203,7 @@ impl Access {
 ///
 /// # Errors
 /// `InvalidArgument` if it could be guessed, or cannot be sent in a header.
-pub fn operator_key(text: &str) -> Result<&str> {
+pub(crate) fn operator_key(text: &str) -> Result<&str> {
     let key = text.trim();
     if key.len() < OPERATOR_KEY_MIN || !key.bytes().all(|b| b.is_ascii_graphic()) {
         let what = format!("an admin key has at least {OPERATOR_KEY_MIN} visible characters and no blanks");
@@ -218,27 +221,27 @@ pub fn operator_key(text: &str) -> Result<&str> {
 
 impl Access {
     /// Sets the operator's key, once and before the first request.
-    pub fn protect(&self, operator: Option<&str>, is_open: bool) {
+    pub(crate) fn protect(&self, operator: Option<&str>, is_open: bool) {
         let rules = Rules { operator: operator.map(|key| hash(key.as_bytes())), is_open };
         assert!(self.rules.set(rules).is_ok(), "this is decided before the first request");
     }
 
     /// In protected mode, clients on other machines are never served without a password or a key.
-    pub fn set_protected_mode(&self, is_on: bool) {
+    pub(crate) fn set_protected_mode(&self, is_on: bool) {
         self.is_local_only.store(is_on, Ordering::Relaxed);
     }
 
-    pub fn protected_mode(&self) -> bool {
+    pub(crate) fn protected_mode(&self) -> bool {
         self.is_local_only.load(Ordering::Relaxed)
     }
 
     /// Whether clients need a key.
-    pub fn requires_key(&self) -> bool {
+    pub(crate) fn requires_key(&self) -> bool {
         self.has_closing_key() || !self.keys().users[DEFAULT_USER].is_open()
     }
 
     /// Whether a key closes all ports.
-    pub fn has_closing_key(&self) -> bool {
+    pub(crate) fn has_closing_key(&self) -> bool {
         self.rules().closes(self.keys().needs_keys)
     }
 
@@ -246,7 +249,7 @@ impl Access {
     ///
     /// # Errors
     /// As [`list_keys`](Self::list_keys).
-    pub fn grants(&self) -> Result<Vec<Grant>> {
+    pub(crate) fn grants(&self) -> Result<Vec<Grant>> {
         let operator = self.rules().operator.map(|_| (*self.operator).clone());
         Ok(operator.into_iter().chain(self.list_keys()?.into_iter().map(|key| key.grant)).collect())
     }
@@ -262,24 +265,24 @@ impl Access {
 
     /// Whether requests must wait, because this node may lack revocations, or its data lacks the protection of its settings.
     #[inline]
-    pub fn holds_requests(&self) -> bool {
+    pub(crate) fn holds_requests(&self) -> bool {
         self.awaits_first_contact() || self.awaits_protection()
     }
 
     /// Waits while this node [holds requests](Self::holds_requests).
-    pub async fn hold_request(&self) {
+    pub(crate) async fn hold_request(&self) {
         while self.holds_requests() {
             tokio::time::sleep(HELD_POLL).await;
         }
     }
 
     /// Whether any key exists.
-    pub fn has_keys(&self) -> bool {
+    pub(crate) fn has_keys(&self) -> bool {
         self.rules().operator.is_some() || !self.keys().keys.is_empty()
     }
 
     /// Authenticates a client that sends this key, or none.
-    pub fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
+    pub(crate) fn pass(&self, secret: Option<&[u8]>, from: IpAddr) -> Result<Pass> {
         // Read first, so that a change in between is noticed at the next request.
         let at = self.access_version();
         if !self.requires_key() && !self.is_stranger(from) {
@@ -328,18 +331,18 @@ impl Access {
 
     /// Whether requests with this pass need no further checks: it permits everything, and no rate limit is set.
     #[inline]
-    pub fn is_free(&self, pass: &Pass) -> bool {
+    pub(crate) fn is_free(&self, pass: &Pass) -> bool {
         pass.is_unlimited && self.is_current(pass) && !self.limits_rate.load(Ordering::Relaxed)
     }
 
     /// Whether the configuration is unchanged since this pass was checked.
     #[inline]
-    pub fn is_current(&self, pass: &Pass) -> bool {
+    pub(crate) fn is_current(&self, pass: &Pass) -> bool {
         pass.at == self.access_version()
     }
 
     /// Checks a pass again after a change of the configuration.
-    pub fn renewed(&self, pass: &Pass) -> Option<Pass> {
+    pub(crate) fn renewed(&self, pass: &Pass) -> Option<Pass> {
         let table = self.keys();
         if let Some(login) = &pass.login {
             return self.renewed_user(pass, login, &table);
@@ -358,7 +361,7 @@ impl Access {
     /// # Errors
     /// `Unauthenticated` if it was revoked meanwhile.
     #[inline]
-    pub fn check_pass(&self, pass: &Pass) -> Result<()> {
+    pub(crate) fn check_pass(&self, pass: &Pass) -> Result<()> {
         match pass.has_key() {
             _ if self.is_current(pass) || self.renewed(pass).is_some() => Ok(()),
             true => Err(Error::new(Code::Unauthenticated, "the API key of this client was revoked")),
@@ -367,7 +370,7 @@ impl Access {
     }
 
     /// As [`check_pass`](Self::check_pass), after a read of the log. A replica has a revocation in its log before it applies it.
-    pub async fn check_log_reader(&self, pass: Option<&Pass>) -> Result<()> {
+    pub(crate) async fn check_log_reader(&self, pass: Option<&Pass>) -> Result<()> {
         if pass.is_none() && !self.has_public_peer_key.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -384,17 +387,17 @@ impl Access {
     }
 
     /// Notes that the peer key is no secret.
-    pub fn note_public_peer_key(&self) {
+    pub(crate) fn note_public_peer_key(&self) {
         self.has_public_peer_key.store(true, Ordering::Relaxed);
     }
 
     /// Whether the peer key would let anyone bypass the keys of clients.
-    pub fn refuses_peers(&self) -> bool {
+    pub(crate) fn refuses_peers(&self) -> bool {
         self.has_public_peer_key.load(Ordering::Relaxed) && self.requires_key()
     }
 
     /// Limits the requests per second of each key, and of each address without a key.
-    pub fn set_rate_limit(&self, per_sec: Option<u32>) {
+    pub(crate) fn set_rate_limit(&self, per_sec: Option<u32>) {
         if let Some(per_sec) = per_sec {
             self.rate.set(per_sec, per_sec);
         }
@@ -402,13 +405,13 @@ impl Access {
     }
 
     /// The limit that [`set_rate_limit`](Self::set_rate_limit) has set.
-    pub fn rate_limit(&self) -> Option<u32> {
+    pub(crate) fn rate_limit(&self) -> Option<u32> {
         self.limits_rate.load(Ordering::Relaxed).then(|| self.rate.per_sec())
     }
 
     /// Counts a request.
     #[inline]
-    pub fn count_request(&self, pass: &Pass, from: IpAddr) -> Result<()> {
+    pub(crate) fn count_request(&self, pass: &Pass, from: IpAddr) -> Result<()> {
         if self.limits_rate.load(Ordering::Relaxed) { self.take_turn(pass, from) } else { Ok(()) }
     }
 
@@ -437,10 +440,10 @@ fn not_yet_known(secret: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_client::Address;
+    use emberkeep_client::internal::Address;
     use emberkeep_storage::{
         Key,
-        sim::{clock::SimClock, disk::SimDisk},
+        internal::sim::{clock::SimClock, disk::SimDisk},
     };
 
     use super::*;

@@ -57,7 +57,7 @@ pub(super) struct Record {
 impl Record {
     /// Builds the record for a node that has none. Its settings count as applied, unless they were too long to be stored.
     /// `was_released`: release 0.2.0 has run here with settings for users.
-    pub fn adopted(defined: &Definitions, stored: &Users, was_released: bool) -> Record {
+    pub(super) fn adopted(defined: &Definitions, stored: &Users, was_released: bool) -> Record {
         let is_installed = |name: &String| stored.configured.contains_key(name);
         let mut together = stored.clone();
         for (name, user) in &defined.users {
@@ -87,7 +87,7 @@ pub(super) struct Merged {
 }
 
 impl OwnUsers {
-    pub fn new(defined: Definitions, record: Record, is_shared: bool) -> OwnUsers {
+    pub(super) fn new(defined: Definitions, record: Record, is_shared: bool) -> OwnUsers {
         let pending = defined.users.keys().chain(record.applied.keys()).cloned().collect();
         OwnUsers { defined, record, pending, is_shared }
     }
@@ -105,7 +105,7 @@ impl OwnUsers {
     }
 
     /// `has_keys`: API keys close the server, so a `default` without a password is off.
-    pub fn merge(&self, stored: &Users, has_keys: bool) -> Merged {
+    pub(super) fn merge(&self, stored: &Users, has_keys: bool) -> Merged {
         let mut merged = Merged { users: stored.clone(), warnings: Vec::new() };
         let default = self.defined.users.get(DEFAULT_USER).filter(|_| self.pending.contains(DEFAULT_USER));
         let is_open = |users: &Users| users.default_user().admits_anybody(has_keys);
@@ -222,7 +222,7 @@ impl OwnUsers {
 
     /// Turns `wanted` into the users to store after `stored`. `merged` is `wanted` before the command, if there is one. Grants of the
     /// settings that exceed `room` are left out. Returns the state of this node once the result is stored.
-    pub fn fit(&self, stored: &Users, merged: &Users, wanted: &mut Users, room: usize) -> OwnUsers {
+    pub(super) fn fit(&self, stored: &Users, merged: &Users, wanted: &mut Users, room: usize) -> OwnUsers {
         for (name, user) in &self.defined.users {
             if merged.all.get(name) != wanted.all.get(name) {
                 wanted.configured.entry(name.clone()).or_insert_with(|| user.digest());
@@ -278,7 +278,7 @@ impl OwnUsers {
     }
 
     /// Ends the pending edits that the stored users have already, or have overtaken with other passwords since `before`.
-    pub fn catch_up(&mut self, before: &Users, stored: &Users, has_keys: bool) {
+    pub(super) fn catch_up(&mut self, before: &Users, stored: &Users, has_keys: bool) {
         let (merged, all_applied) = (self.merge(stored, has_keys).users, self.all_applied());
         if stored.revision == 0 {
             // There was nothing to adopt.
@@ -293,7 +293,7 @@ impl OwnUsers {
     }
 
     /// Remembers the stored passwords. Those of its own settings are left out, so that an operator can go back to them.
-    pub fn observe(&mut self, stored: &Users) {
+    pub(super) fn observe(&mut self, stored: &Users) {
         let (mut known, seen) =
             (HashSet::<_>::from_iter(all_fingerprints(&self.record.applied)), &mut self.record.seen);
         seen.extend(all_fingerprints(&stored.all));

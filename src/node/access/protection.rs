@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 use tokio::{sync::Notify, time::timeout};
 
 use super::Access;
@@ -43,7 +43,7 @@ impl Default for Protection {
 
 impl Access {
     /// Begins to hold the requests of a primary whose data lacks its protection. The returned task stores it.
-    pub fn protect_before_serving(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn protect_before_serving(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
         let (access, is_on) =
             (self.clone(), self.rules().operator.is_some() || !self.keys().own.pending.is_empty());
         access.protection.is_on.store(is_on, Relaxed);

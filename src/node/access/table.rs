@@ -46,7 +46,7 @@ impl Default for Table {
 
 impl Access {
     #[inline]
-    pub fn access_version(&self) -> AccessVersion {
+    pub(crate) fn access_version(&self) -> AccessVersion {
         (self.storage.engine.config_lsn(), self.own_changes.load(Ordering::Acquire))
     }
 
@@ -67,7 +67,7 @@ impl Access {
 
 impl Table {
     /// The pass for a client's key.
-    pub fn find(&self, secret: &[u8]) -> Option<Pass> {
+    pub(super) fn find(&self, secret: &[u8]) -> Option<Pass> {
         let (id, (stored, grant)) = self.keys.get_key_value(keys::id_of(secret)?)?;
         (*stored == hash(secret)).then(|| Pass::new(grant.clone(), Some(id.clone()), self.at))
     }

@@ -8,18 +8,16 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
 use super::{Access, Caller, Pass, own_users::OwnUsers};
 use crate::{
-    node::{
-        configuration::{
-            document::refuse_if_fenced,
-            users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
-        },
-        error::{Code, Error, Result},
+    error::{Code, Error, Result},
+    node::configuration::{
+        document::refuse_if_fenced,
+        users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, Users, json_len},
     },
     placement::FIRST,
 };
@@ -43,7 +41,7 @@ pub(crate) trait ForwardUsers: Send + Sync {
 }
 
 impl Access {
-    pub fn forward_users_by(&self, way: Weak<dyn ForwardUsers>) {
+    pub(crate) fn forward_users_by(&self, way: Weak<dyn ForwardUsers>) {
         self.forward.get_or_init(|| way);
     }
 
@@ -66,7 +64,7 @@ impl Access {
     }
 
     /// Returns when the change is durable, and in effect on this node. `change` may run several times.
-    pub async fn change_users<T, E: From<Error>>(
+    pub(crate) async fn change_users<T, E: From<Error>>(
         self: &Arc<Self>,
         by: &Pass,
         change: impl Fn(&mut Users) -> std::result::Result<T, E>,
@@ -76,7 +74,7 @@ impl Access {
     }
 
     /// Replaces all users with those of a file. A plain replica applies the edits of its file, and succeeds if that has the same effect.
-    pub async fn load_users(self: &Arc<Self>, by: &Pass, defined: Definitions) -> Result<()> {
+    pub(crate) async fn load_users(self: &Arc<Self>, by: &Pass, defined: Definitions) -> Result<()> {
         let _turn = self.changing.lock().await;
         let before = self.keys();
         if before.own.defined.fits && !defined.fits {
@@ -175,7 +173,7 @@ impl Access {
     }
 
     /// On the primary of the first set: stores these users if they have the next revision. Returns the committed ones.
-    pub async fn store_users(&self, mut next: Users, by: Option<&Caller>) -> Result<Users> {
+    pub(crate) async fn store_users(&self, mut next: Users, by: Option<&Caller>) -> Result<Users> {
         // A deposed primary must not confirm that there is nothing to revoke.
         self.log.wait_for_lease().await;
         if self.log.role() != Role::Primary {
@@ -226,7 +224,7 @@ impl Access {
     }
 
     /// Whether this node is the primary that stores the users, and so always has the current ones.
-    pub fn stores_users(&self) -> bool {
+    pub(crate) fn stores_users(&self) -> bool {
         let is_first = self
             .topology
             .placement()
@@ -238,11 +236,11 @@ impl Access {
                 && !self.topology.is_fenced()
     }
 
-    pub fn users_revision(&self) -> u64 {
+    pub(crate) fn users_revision(&self) -> u64 {
         self.keys().stored.revision
     }
 
-    pub fn has_stored_users(&self) -> bool {
+    pub(crate) fn has_stored_users(&self) -> bool {
         !self.config.cached_document().users.is_empty()
     }
 }

@@ -15,11 +15,13 @@ use super::{
     Access,
     own_users::{OwnUsers, Record},
 };
-use crate::node::{
-    blocking::run_blocking,
-    configuration::users::{Definitions, USERS_LEN_MAX, Users},
+use crate::{
     error::{Code, Error, Result},
-    report::{Check, Status},
+    node::{
+        blocking::run_blocking,
+        configuration::users::{Definitions, USERS_LEN_MAX, Users},
+        report::{Check, Status},
+    },
 };
 
 const RECORD: &str = ".applied-users";
@@ -33,7 +35,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 impl Access {
     /// Loads the users of the settings, before the first request.
-    pub fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
+    pub(crate) fn configure_users(&self, defined: Definitions, has_peer_key: bool) -> Result<()> {
         self.has_peer_key.store(has_peer_key, Ordering::Relaxed);
         let is_shared =
             self.log.is_member() || self.topology.placement().is_some() || self.is_plain_replica();
@@ -90,7 +92,7 @@ impl Access {
 
     /// Retries until the merge of the settings is stored, which on a plain replica takes a promotion. Follows the changes that other
     /// nodes make.
-    pub async fn follow_users(self: Arc<Self>) {
+    pub(crate) async fn follow_users(self: Arc<Self>) {
         let own = self.keys().own.clone();
         let observes = own.is_shared && (own.defined.has_list || !own.pending.is_empty());
         let (mut pause, mut retry_at) = (RETRY_MIN, Some(Instant::now()));
@@ -143,7 +145,7 @@ impl Access {
     }
 
     /// Tries once to store the merge of the settings. The health check reports the reason for a failure.
-    pub async fn store_own_users(self: &Arc<Self>) -> bool {
+    pub(crate) async fn store_own_users(self: &Arc<Self>) -> bool {
         let _turn = self.changing.lock().await;
         let own = self.keys().own.clone();
         let outcome: Result<()> =

@@ -5,14 +5,17 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use emberkeep_storage::{Moment, Role, UnixMillis};
+use emberkeep_storage::{
+    UnixMillis,
+    internal::{Moment, Role},
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::ConfigStore;
-use crate::node::{
+use crate::{
     error::Result,
-    report::{Check, Status},
+    node::report::{Check, Status},
 };
 
 /// A smaller change is not stored.
@@ -55,7 +58,7 @@ impl ClockLag {
 
 impl ConfigStore {
     /// The stored lag.
-    pub fn clock_lag(&self) -> ClockLag {
+    pub(crate) fn clock_lag(&self) -> ClockLag {
         self.document().map(|document| document.clock_lag).unwrap_or_default()
     }
 
@@ -81,7 +84,7 @@ impl ConfigStore {
     ///
     /// # Errors
     /// The errors of a write.
-    pub async fn store_clock_lag(&self) -> Result<()> {
+    pub(crate) async fn store_clock_lag(&self) -> Result<()> {
         let Some(mut lag_ms) = self.unstored_lag() else { return Ok(()) };
         while self.storage.engine.is_member() {
             sleep(SET_SETTLES).await;
@@ -100,7 +103,7 @@ impl ConfigStore {
     }
 
     /// Keeps the stored lag up to date. Never returns.
-    pub async fn watch_clock(self: Arc<Self>) {
+    pub(crate) async fn watch_clock(self: Arc<Self>) {
         let mut has_failed = false;
         loop {
             sleep(CHECK_EVERY).await;
@@ -113,7 +116,7 @@ impl ConfigStore {
     }
 
     /// Stores the lag at shutdown, because the operator may have just corrected the clock.
-    pub async fn flush_clock_lag(&self) {
+    pub(crate) async fn flush_clock_lag(&self) {
         if self.storage.engine.is_member()
             && self.log.role() != Role::Primary
             && !self.storage.is_memory_only()
@@ -151,7 +154,7 @@ impl ConfigStore {
 mod tests {
     use emberkeep_storage::{
         Expiry, Write,
-        sim::{clock::SimClock, disk::SimDisk},
+        internal::sim::{clock::SimClock, disk::SimDisk},
     };
 
     use super::*;

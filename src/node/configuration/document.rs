@@ -5,8 +5,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use emberkeep_client::slot_of;
-use emberkeep_storage::{AckBarrier, Config, Level, Lsn, Share, limits::CONFIG_LEN_MAX};
+use emberkeep_client::internal::slot_of;
+use emberkeep_storage::{
+    AckBarrier, Level, Lsn,
+    internal::{Config, Share, limits::CONFIG_LEN_MAX},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -18,7 +21,7 @@ use super::{
     users::{Users, json_len},
 };
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     placement::{FIRST, Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::MutexGuard,
 };
@@ -116,7 +119,7 @@ pub(crate) struct StoredZones {
 }
 
 impl StoredZones {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == StoredZones::default()
     }
 }
@@ -124,7 +127,7 @@ impl StoredZones {
 /// The key of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct StoredKey {
+pub(crate) struct StoredKey {
     pub(in crate::node) id: String,
     pub(in crate::node) name: String,
     pub(in crate::node) role: String,
@@ -197,7 +200,7 @@ impl Document {
 
     /// # Errors
     /// `InvalidArgument` if an addition has taken the room for revocations.
-    pub fn check_room(&self) -> Result<()> {
+    pub(crate) fn check_room(&self) -> Result<()> {
         match json_len(self) {
             ..=GROWN_LEN_MAX => Ok(()),
             len => Err(Error::invalid(format!(
@@ -207,15 +210,15 @@ impl Document {
     }
 
     /// The length that the other fields leave to the users.
-    pub fn room_for_users(&self) -> usize {
+    pub(crate) fn room_for_users(&self) -> usize {
         (GROWN_LEN_MAX + json_len(&self.users)).saturating_sub(json_len(self))
     }
 
-    pub fn is_importing(&self) -> bool {
+    pub(crate) fn is_importing(&self) -> bool {
         self.import.as_ref().is_some_and(|import| import.state == ImportState::Running)
     }
 
-    pub fn served(&self) -> Slots {
+    pub(crate) fn served(&self) -> Slots {
         self.placement.as_ref().map_or_else(Slots::all, Placement::served)
     }
 }
@@ -334,7 +337,7 @@ impl ConfigStore {
     }
 
     /// The slots of this primary, and since when it has served them.
-    pub fn served_since(&self) -> ServedSince {
+    pub(crate) fn served_since(&self) -> ServedSince {
         self.history().served.clone()
     }
 

@@ -8,11 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigStore;
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        text::{decode64, encode64},
-    },
+    error::{Code, Error, Result},
     sync::Mutex,
+    text::{decode64, encode64},
 };
 
 /// The maximum bytes of all libraries as JSON.
@@ -66,12 +64,12 @@ impl Functions {
     }
 
     /// Finds a function by name, ignoring case.
-    pub fn find(&self, name: &[u8]) -> Option<(&Arc<Library>, &FunctionInfo)> {
+    pub(crate) fn find(&self, name: &[u8]) -> Option<(&Arc<Library>, &FunctionInfo)> {
         let &(number, own) = self.places.get(&name.to_ascii_lowercase())?;
         Some((&self.libraries[number], &self.libraries[number].functions[own]))
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.places.len()
     }
 }
@@ -109,7 +107,7 @@ impl ConfigStore {
     ///
     /// # Errors
     /// `Unsupported`.
-    pub fn functions(&self, barrier: &mut AckBarrier) -> Result<Arc<Functions>> {
+    pub(crate) fn functions(&self, barrier: &mut AckBarrier) -> Result<Arc<Functions>> {
         let mut known = self.functions.0.lock();
         let at = self.storage.engine.config_lsn();
         if known.0 != at {
@@ -127,7 +125,10 @@ impl ConfigStore {
     ///
     /// # Errors
     /// The errors of `change`, and of a write; `InvalidArgument` if the libraries are too long.
-    pub async fn change_functions(&self, change: impl FnOnce(&mut Vec<Library>) -> Result<()>) -> Result<()> {
+    pub(crate) async fn change_functions(
+        &self,
+        change: impl FnOnce(&mut Vec<Library>) -> Result<()>,
+    ) -> Result<()> {
         let ((), barrier) = self.change_document(|document| {
             let mut libraries = decode(document.functions.as_deref())?;
             let count = libraries.len();

@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::ConfigStore;
-use crate::node::{blocking::run_blocking, error::Result};
+use crate::{error::Result, node::blocking::run_blocking};
 
 /// The plan of a set for one new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub(crate) struct Join {
 pub(crate) type Joins = BTreeMap<u64, Join>;
 
 impl ConfigStore {
-    pub fn stored_joins(&self) -> Joins {
+    pub(crate) fn stored_joins(&self) -> Joins {
         self.cached_document().joins.clone()
     }
 
@@ -35,7 +35,7 @@ impl ConfigStore {
     ///
     /// # Errors
     /// The errors of a write.
-    pub async fn store_joins(self: &Arc<Self>, joins: Joins) -> Result<()> {
+    pub(crate) async fn store_joins(self: &Arc<Self>, joins: Joins) -> Result<()> {
         if self.stored_joins() == joins {
             return Ok(());
         }

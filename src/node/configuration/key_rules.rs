@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::size_limits::{KEY_SIZE, VALUE_SIZE};
-use crate::node::error::{Error, Result};
+use crate::error::{Error, Result};
 
 pub(crate) const PREFIXES_MAX: usize = 64;
 const PREFIX_LEN_MAX: usize = 256;
@@ -41,12 +41,12 @@ pub(crate) struct RulesChange {
 }
 
 impl KeyRules {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == KeyRules::default()
     }
 
     /// The rules after a change. The limits never fall.
-    pub fn with(&self, change: &RulesChange) -> KeyRules {
+    pub(crate) fn with(&self, change: &RulesChange) -> KeyRules {
         KeyRules {
             never_evict: change.never_evict.as_ref().unwrap_or(&self.never_evict) | &change.also_never_evict,
             max_key_bytes: KEY_SIZE.raised(self.max_key_bytes, change.max_key_bytes),
@@ -55,12 +55,12 @@ impl KeyRules {
     }
 
     /// Whether the change would leave these rules as they are.
-    pub fn has(&self, change: &RulesChange) -> bool {
+    pub(crate) fn has(&self, change: &RulesChange) -> bool {
         self.with(change) == *self
     }
 
     /// Takes the rules of the first set.
-    pub fn adopt(&mut self, first: &KeyRules) {
+    pub(crate) fn adopt(&mut self, first: &KeyRules) {
         let KeyRules { never_evict, max_key_bytes, max_value_bytes } = first.clone();
         *self = self.with(&RulesChange {
             never_evict: Some(never_evict),
@@ -71,7 +71,7 @@ impl KeyRules {
     }
 
     /// The names of the settings that the change would alter.
-    pub fn altered_by(&self, change: &RulesChange) -> String {
+    pub(crate) fn altered_by(&self, change: &RulesChange) -> String {
         let next = self.with(change);
         let names = [
             (next.never_evict != self.never_evict).then_some("--never-evict"),
@@ -82,13 +82,13 @@ impl KeyRules {
     }
 
     /// The protected prefixes, as the flag takes them.
-    pub fn never_evict_list(&self) -> String {
+    pub(crate) fn never_evict_list(&self) -> String {
         Vec::from_iter(self.never_evict.iter().map(String::as_str)).join(",")
     }
 
     /// # Errors
     /// `InvalidArgument` for rules that must not be stored.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         self.max_key_bytes.map(|bytes| KEY_SIZE.check(bytes)).transpose()?;
         self.max_value_bytes.map(|bytes| VALUE_SIZE.check(bytes)).transpose()?;
         check_count(self.never_evict.len())?;
@@ -97,7 +97,7 @@ impl KeyRules {
 }
 
 impl RulesChange {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == RulesChange::default()
     }
 }

@@ -8,7 +8,7 @@
 //! 3. Until a memory limit is given, none is stored, and the smallest machine with a copy of the data sets it.
 //! 4. The flags of a promoted replica replace a stored value only if they evict less.
 
-use emberkeep_storage::{Eviction, Scope, Settings};
+use emberkeep_storage::{Eviction, Settings, internal::Scope};
 use serde::{Deserialize, Serialize};
 
 use crate::node::storage::policy::Policy;
@@ -54,7 +54,7 @@ pub(crate) struct Chosen<T> {
 
 impl Values {
     /// The flags of a program that opens a node with these settings.
-    pub fn of(settings: &Settings, scope: Scope) -> Values {
+    pub(crate) fn of(settings: &Settings, scope: Scope) -> Values {
         Values {
             max_bytes: Some(settings.max_bytes.unwrap_or(NO_LIMIT)),
             max_items: settings.max_items,
@@ -64,7 +64,7 @@ impl Values {
     }
 
     /// The flags of a set: the median memory limit, the highest limit of items, and the safest policy. Absent flags do not count.
-    pub fn common(flags: &[Values]) -> Values {
+    pub(crate) fn common(flags: &[Values]) -> Values {
         let policies = flags.iter().filter_map(|flags| flags.eviction.clone());
         Values {
             max_bytes: median(flags.iter().filter_map(|flags| flags.max_bytes).collect()),
@@ -88,7 +88,7 @@ impl Values {
     }
 
     /// Drops the settings that this change has replaced.
-    pub fn forget(&mut self, change: &Values) {
+    pub(crate) fn forget(&mut self, change: &Values) {
         self.max_bytes.take_if(|_| change.max_bytes.is_some());
         self.max_items.take_if(|_| change.max_items.is_some());
         self.eviction.take_if(|_| change.eviction.is_some());
@@ -96,7 +96,7 @@ impl Values {
     }
 
     /// The limits and the policy that differ from those of `others`.
-    pub fn without(&self, others: &Values) -> Values {
+    pub(crate) fn without(&self, others: &Values) -> Values {
         Values {
             max_bytes: self.max_bytes.filter(|_| self.max_bytes != others.max_bytes),
             max_items: self.max_items.filter(|_| self.max_items != others.max_items),
@@ -106,7 +106,7 @@ impl Values {
     }
 
     /// Fills in the missing values from `others`.
-    pub fn or(self, others: Values) -> Values {
+    pub(crate) fn or(self, others: Values) -> Values {
         Values {
             max_bytes: self.max_bytes.or(others.max_bytes),
             max_items: self.max_items.or(others.max_items),
@@ -117,12 +117,12 @@ impl Values {
     }
 
     /// The memory limit, given or derived.
-    pub fn limit(&self) -> u64 {
+    pub(crate) fn limit(&self) -> u64 {
         self.max_bytes.or(self.derived_bytes).unwrap_or(NO_LIMIT)
     }
 
     /// Writes the limits and the policy into the settings of an engine.
-    pub fn write_to(&self, settings: &mut Settings, scope: &mut Scope) {
+    pub(crate) fn write_to(&self, settings: &mut Settings, scope: &mut Scope) {
         settings.max_bytes = Some(self.limit()).filter(|max| *max != NO_LIMIT);
         settings.max_items = self.max_items.filter(|max| *max != NO_LIMIT);
         // A custom policy has no name to parse.
@@ -132,7 +132,7 @@ impl Values {
     }
 
     /// The limits and the policy as flags, for messages.
-    pub fn show(&self) -> String {
+    pub(crate) fn show(&self) -> String {
         let limit = |max: u64| if max == NO_LIMIT { "none".to_owned() } else { max.to_string() };
         let flags = [
             self.max_bytes.map(|max| format!("--max-memory {}", limit(max))),
@@ -152,7 +152,7 @@ impl Values {
 }
 
 impl Stored {
-    pub fn values(&self) -> Values {
+    pub(crate) fn values(&self) -> Values {
         Values {
             max_bytes: self.max_bytes.as_ref().map(|chosen| chosen.value),
             max_items: self.max_items.as_ref().map(|chosen| chosen.value),
@@ -162,19 +162,19 @@ impl Stored {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Stored::default()
     }
 
     /// The settings that apply to nodes with these flags.
-    pub fn in_force(mut self, flags: &[Values]) -> Values {
+    pub(crate) fn in_force(mut self, flags: &[Values]) -> Values {
         self.complete(flags);
         let derived_bytes = flags.iter().filter_map(|flags| flags.derived_bytes).min();
         Values { derived_bytes, ..self.values() }
     }
 
     /// The flags that would replace a stored value, or that have none yet.
-    pub fn changed_flags(&self, flags: &Values) -> Values {
+    pub(crate) fn changed_flags(&self, flags: &Values) -> Values {
         Values {
             max_bytes: flags
                 .max_bytes
@@ -186,7 +186,7 @@ impl Stored {
     }
 
     /// Takes the changed flags that all members agree on. `flags` are those of all members.
-    pub fn follow(&mut self, flags: &[Values]) {
+    pub(crate) fn follow(&mut self, flags: &[Values]) {
         let mut agreed = Values::given_to_all(flags);
         agreed.max_bytes.take_if(|max| flags.iter().any(|own| !is_nearly(own.limit(), *max)));
         agreed.max_items.take_if(|max| flags.iter().any(|own| own.max_items != Some(*max)));
@@ -195,7 +195,7 @@ impl Stored {
     }
 
     /// As [`follow`](Self::follow) while some members have not reported. Their flags could not make the policy any safer.
-    pub fn follow_some(&mut self, flags: &[Values]) {
+    pub(crate) fn follow_some(&mut self, flags: &[Values]) {
         let policy = Stored::default().in_force(flags).eviction;
         if let Some(value) = policy.filter(|name| Policy::parse(name).is_ok_and(Policy::keeps_all)) {
             self.eviction.get_or_insert(Chosen { value, flag: String::new() });
@@ -203,7 +203,7 @@ impl Stored {
     }
 
     /// Takes the flags of a node that has got its data from another one, where they evict less than the stored values.
-    pub fn adopt(&mut self, flags: &Values) {
+    pub(crate) fn adopt(&mut self, flags: &Values) {
         let (changed, stored) = (self.changed_flags(flags), self.values());
         let policies = stored.eviction.into_iter().chain(changed.eviction.clone());
         let safer = Values {
@@ -217,7 +217,7 @@ impl Stored {
     }
 
     /// Applies an operator's change. `flags` are those that it overrides.
-    pub fn change(&mut self, change: Values, flags: Values) {
+    pub(crate) fn change(&mut self, change: Values, flags: Values) {
         let has_flag = flags.notifications.is_some();
         self.notifications = (change.notifications.clone())
             .or(self.notifications.take())

@@ -2,7 +2,7 @@
 //!
 //! A limit never falls, because the data may already hold an entry of that size, which must stay writable and able to move.
 
-use crate::node::error::{Error, Result};
+use crate::error::{Error, Result};
 
 /// The highest `--max-value-size`. A value is replicated in one piece, and all later writes of its set wait for it.
 pub(crate) const VALUE_SIZE_MAX: u64 = 64 << 20;
@@ -23,7 +23,7 @@ pub(crate) struct SizeLimit {
 impl SizeLimit {
     /// # Errors
     /// `InvalidArgument` outside of the range.
-    pub fn check(&self, bytes: u64) -> Result<u64> {
+    pub(crate) fn check(&self, bytes: u64) -> Result<u64> {
         match (self.default..=self.max).contains(&bytes) {
             true => Ok(bytes),
             false => Err(Error::invalid(format!("{} must be from {}, got={bytes}", self.name, self.range))),
@@ -31,7 +31,7 @@ impl SizeLimit {
     }
 
     /// Checks an operator's change of the limit that is `in_force`.
-    pub fn check_change(&self, in_force: usize, bytes: u64) -> Result<u64> {
+    pub(crate) fn check_change(&self, in_force: usize, bytes: u64) -> Result<u64> {
         if bytes < in_force as u64 {
             let what = "is stored with the data, and never falls";
             return Err(Error::invalid(format!("{} {what}, current={in_force} got={bytes}", self.name)));

@@ -9,18 +9,18 @@ use std::{
     sync::{OnceLock, Weak},
 };
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 
 use super::ConfigStore;
-use crate::node::{
-    blocking::run_blocking,
+use crate::{
     error::{Code, Error, Result},
+    node::blocking::run_blocking,
 };
 
 /// The latest format version that this release reads.
-pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::format::FORMAT_VERSION_LATEST;
+pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::internal::format::FORMAT_VERSION_LATEST;
 /// The oldest format version that this release writes. Every peer must read it.
-pub(crate) const FORMAT_MIN: u16 = emberkeep_storage::format::FORMAT_VERSION_WRITTEN_MIN;
+pub(crate) const FORMAT_MIN: u16 = emberkeep_storage::internal::format::FORMAT_VERSION_WRITTEN_MIN;
 /// Ends the refusal of a peer that does not read [`FORMAT_MIN`].
 pub(crate) const UPGRADE_PATH: &str = "releases before 0.3.0 cannot run beside this one: upgrade all nodes and tools to 0.3.0 first, \
                                        or stop all nodes before you upgrade them";
@@ -79,12 +79,12 @@ pub(crate) fn refuse_upgrade(version: u16, obstacles: &[String]) -> Result<()> {
 
 impl ConfigStore {
     /// The format version of the data directory.
-    pub fn format_version(&self) -> u16 {
+    pub(crate) fn format_version(&self) -> u16 {
         self.storage.engine.format_version()
     }
 
     /// Connects this member with its set, once.
-    pub fn share_gate(&self, set: Weak<dyn UpgradeSet>) {
+    pub(crate) fn share_gate(&self, set: Weak<dyn UpgradeSet>) {
         self.gate.set.get_or_init(|| set);
     }
 
@@ -92,7 +92,7 @@ impl ConfigStore {
     ///
     /// # Errors
     /// `NeedsUpgrade` if a member or a replica runs an earlier release, or a member does not answer; `ReadOnly` on a replica; `Io`.
-    pub async fn upgrade_format_to(&self, version: u16) -> Result<()> {
+    pub(crate) async fn upgrade_format_to(&self, version: u16) -> Result<()> {
         if self.format_version() >= version {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl ConfigStore {
     }
 
     /// Fails as [`upgrade_format_to`](Self::upgrade_format_to) would for an old or silent node, and changes nothing.
-    pub async fn check_upgrade(&self, version: u16) -> Result<()> {
+    pub(crate) async fn check_upgrade(&self, version: u16) -> Result<()> {
         match self.gate.set.get().and_then(Weak::upgrade) {
             _ if self.format_version() >= version => Ok(()),
             Some(set) => set.check(version).await,
@@ -120,7 +120,7 @@ impl ConfigStore {
     }
 
     /// Marks the directory of this node, and asks no other.
-    pub async fn mark_format(&self, version: u16) -> Result<()> {
+    pub(crate) async fn mark_format(&self, version: u16) -> Result<()> {
         let (engine, before) = (self.storage.engine.clone(), self.format_version());
         run_blocking(move || engine.upgrade_format_to(version).map_err(Error::from_engine)).await?;
         if self.format_version() > before {

@@ -39,42 +39,42 @@ pub(crate) struct User {
 
 impl User {
     /// The initial definition of `default`.
-    pub fn open() -> User {
+    pub(crate) fn open() -> User {
         User { is_on: true, is_nopass: true, selectors: vec![ALL_RULES.to_owned()], ..User::default() }
     }
 
-    pub fn is_unlimited(&self) -> bool {
+    pub(crate) fn is_unlimited(&self) -> bool {
         self.selectors.first().is_some_and(|root| root == ALL_RULES)
     }
 
     /// Whether any client may run any command as this user.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.is_on && self.is_nopass && self.is_unlimited()
     }
 
     /// For `default`: whether API keys leave it on. They turn it off until it gets a password or an admin turns it on.
-    pub fn is_on_beside(&self, has_keys: bool) -> bool {
+    pub(crate) fn is_on_beside(&self, has_keys: bool) -> bool {
         self.is_on && (!self.is_nopass || self.overrides_keys || !has_keys)
     }
 
     /// For `default`: whether clients need no login.
-    pub fn admits_anybody(&self, has_keys: bool) -> bool {
+    pub(crate) fn admits_anybody(&self, has_keys: bool) -> bool {
         self.is_nopass && self.is_on_beside(has_keys)
     }
 
     /// Whether both have the same definition.
-    pub fn is_like(&self, other: &User) -> bool {
+    pub(crate) fn is_like(&self, other: &User) -> bool {
         (self.is_on, self.is_nopass, &self.hashes, &self.selectors)
             == (other.is_on, other.is_nopass, &other.hashes, &other.selectors)
     }
 
     /// Replaces all passwords. Without any, none is needed.
-    pub fn set_passwords(&mut self, hashes: Vec<String>) {
+    pub(crate) fn set_passwords(&mut self, hashes: Vec<String>) {
         (self.is_nopass, self.overrides_keys, self.hashes) = (hashes.is_empty(), false, hashes);
     }
 
     /// Removes the passwords that `other` has too, which includes `nopass`. Returns whether there were any.
-    pub fn remove_passwords_of(&mut self, other: &User) -> bool {
+    pub(crate) fn remove_passwords_of(&mut self, other: &User) -> bool {
         let (before, theirs) = ((self.is_nopass, self.hashes.len()), HashSet::<_>::from_iter(&other.hashes));
         self.is_nopass &= !other.is_nopass;
         self.hashes.retain(|hash| !theirs.contains(hash));
@@ -82,7 +82,7 @@ impl User {
     }
 
     /// Whether a change from `old` may be a revocation: it adds no password, and permitting rules only in place of others.
-    pub fn adds_nothing_to(&self, old: &User) -> bool {
+    pub(crate) fn adds_nothing_to(&self, old: &User) -> bool {
         let [has, had] = [self, old].map(|user| {
             let rules = user.selectors.iter().flat_map(|rules| rules.split(' '));
             HashSet::<_>::from_iter(rules.filter(|rule| rule.starts_with(['+', '~', '%', '&'])))
@@ -93,11 +93,11 @@ impl User {
     }
 
     /// The entry of this definition in [`Users::configured`].
-    pub fn digest(&self) -> String {
+    pub(crate) fn digest(&self) -> String {
         format!("{} {}", self.rules_digest(), self.login_digest(self.is_on))
     }
 
-    pub fn rules_digest(&self) -> String {
+    pub(crate) fn rules_digest(&self) -> String {
         hex_hash(self.selectors.join("\n").as_bytes())[..HALF_LEN].to_owned()
     }
 
@@ -159,19 +159,19 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Users::default()
     }
 
     /// The length to which grants may fill these users. The revoked passwords take none of that room.
-    pub fn len_max(&self) -> usize {
+    pub(crate) fn len_max(&self) -> usize {
         let revoked =
             if self.revoked.is_empty() { 0 } else { r#","revoked":"#.len() + json_len(&self.revoked) };
         USERS_LEN_MAX + revoked
     }
 
     /// Extends the revoked passwords of `before` with those that these users no longer have.
-    pub fn note_revoked(&mut self, before: &Users) {
+    pub(crate) fn note_revoked(&mut self, before: &Users) {
         let current = HashSet::<_>::from_iter(all_fingerprints(&self.all));
         self.revoked = before.revoked.iter().cloned().chain(all_fingerprints(&before.all)).collect();
         self.revoked.retain(|password| !current.contains(password));
@@ -179,16 +179,16 @@ impl Users {
     }
 
     /// Whether `default` has a password, has rules, or is off.
-    pub fn restricts_default(&self) -> bool {
+    pub(crate) fn restricts_default(&self) -> bool {
         self.all.get(DEFAULT_USER).is_some_and(|user| !user.is_open())
     }
 
-    pub fn default_user(&self) -> User {
+    pub(crate) fn default_user(&self) -> User {
         self.all.get(DEFAULT_USER).cloned().unwrap_or_else(User::open)
     }
 
     /// Creates or replaces a user. An unchanged `default` is not stored.
-    pub fn put(&mut self, name: &str, user: User) {
+    pub(crate) fn put(&mut self, name: &str, user: User) {
         let user = User { since: self.all.get(name).map_or(0, |old| old.since), ..user };
         if name == DEFAULT_USER && user == User::open() {
             self.all.remove(name);
@@ -198,7 +198,7 @@ impl Users {
     }
 
     /// Replaces all users, as `ACL LOAD` does. `default` stays unless the list defines it.
-    pub fn load(&mut self, defined: &Definitions) {
+    pub(crate) fn load(&mut self, defined: &Definitions) {
         let stays = |name: &str| name == DEFAULT_USER || defined.users.contains_key(name);
         self.all.retain(|name, _| stays(name));
         // Without its digest, a deleted user would return on the other nodes whose file does not fit.
@@ -212,7 +212,7 @@ impl Users {
     }
 
     /// The users that are created, changed or deleted in `next`.
-    pub fn changed_names<'u>(&'u self, next: &'u Users) -> Vec<&'u str> {
+    pub(crate) fn changed_names<'u>(&'u self, next: &'u Users) -> Vec<&'u str> {
         let names = BTreeSet::from_iter(self.all.keys().chain(next.all.keys()).map(String::as_str));
         let differs = |name: &&str| match *name {
             DEFAULT_USER => self.default_user() != next.default_user(),
@@ -222,7 +222,7 @@ impl Users {
     }
 
     /// Whether a user that remains in `next` refuses a login there that it accepts here.
-    pub fn loses_a_password_in(&self, next: &Users) -> bool {
+    pub(crate) fn loses_a_password_in(&self, next: &Users) -> bool {
         let loses = |old: &User, new: &User| {
             let drops_one = || old.is_nopass || !new.hashes.starts_with(&old.hashes);
             old.is_on && (!new.is_on || !new.is_nopass && drops_one())
@@ -236,19 +236,19 @@ impl Users {
     }
 
     /// Whether the rules of this definition are the last that were taken from any settings.
-    pub fn has_applied_rules(&self, name: &str, user: &User) -> bool {
+    pub(crate) fn has_applied_rules(&self, name: &str, user: &User) -> bool {
         self.digests(name).is_some_and(|(rules, _)| rules == user.rules_digest())
     }
 
     /// Whether the user was enabled in this definition. `None` unless its passwords are the last that were applied from any
     /// settings.
-    pub fn applied_switch(&self, name: &str, user: &User) -> Option<bool> {
+    pub(crate) fn applied_switch(&self, name: &str, user: &User) -> Option<bool> {
         let (_, login) = self.digests(name)?;
         [true, false].into_iter().find(|is_on| login == user.login_digest(*is_on))
     }
 
     /// Notes that the rules or the login of this definition were taken.
-    pub fn note_applied(&mut self, name: &str, user: &User, has_rules: bool, has_login: bool) {
+    pub(crate) fn note_applied(&mut self, name: &str, user: &User, has_rules: bool, has_login: bool) {
         let old = self.digests(name);
         let rules = old.filter(|_| !has_rules).map_or_else(|| user.rules_digest(), |old| old.0.to_owned());
         let login =

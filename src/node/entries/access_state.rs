@@ -15,10 +15,8 @@ use std::{
 use emberkeep_storage::Eviction;
 
 use crate::{
-    node::{
-        Node, Role,
-        export::{NewFile, file},
-    },
+    export::{NewFile, file},
+    node::{Node, Role},
     sync::Mutex,
 };
 
@@ -62,7 +60,7 @@ impl Node {
     /// Applies a sample of another member's hits. A follower saves them with the next state from its primary. Blocks.
     pub(crate) fn receive_hits(&self, keys: &[u8]) {
         self.engine.note_hits(keys);
-        self.access_state.received.fetch_add((self.role() == Role::Primary).into(), Ordering::Relaxed);
+        self.access_state.received.fetch_add((self.log().role() == Role::Primary).into(), Ordering::Relaxed);
     }
 
     /// Applies the file, as far as it can be read. Blocks.

@@ -1,10 +1,10 @@
 //! Loads values from the tier. A read that takes too long fails only its request.
 
-use emberkeep_storage::COLD_READ_TIMEOUT;
+use emberkeep_storage::internal::COLD_READ_TIMEOUT;
 
-use crate::node::{
-    Entry, Node, Pins,
+use crate::{
     error::{Code, Error, Result},
+    node::{Entry, Node, Pins},
 };
 
 impl Node {

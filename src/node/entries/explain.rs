@@ -3,13 +3,15 @@
 //! The answer comes from the log, so it is the same after a restart and on every copy of the data set. It covers only the part of
 //! the log that is not pruned yet.
 
-use emberkeep_storage::{Change, Explanation, Limit, Lsn, Reason, UnixMillis, What};
+use emberkeep_storage::{
+    Lsn, UnixMillis,
+    internal::{Change, Explanation, Limit, Reason, What},
+};
 
-use crate::node::{
-    Key, Node,
+use crate::{
+    date::time,
     error::{Error, Result},
-    run_blocking,
-    time::date::time,
+    node::{Key, Node, run_blocking},
 };
 
 const REMOVED_ELSEWHERE: &str =
@@ -78,7 +80,7 @@ impl Node {
             });
         }
         // Otherwise a delete that was just confirmed could be missing in the log.
-        self.wait_for(self.barrier_now()).await?;
+        self.log().wait_for(self.log().barrier_now()).await?;
         let turn = self.explaining.clone().lock_owned().await;
         let (engine, searched) = (self.engine.clone(), key.bytes.to_vec());
         let namespace = key.namespace;
@@ -88,7 +90,7 @@ impl Node {
             engine.explain(namespace, &searched).map_err(Error::from_engine)
         })
         .await?;
-        let explained = explained(&found, self.now());
+        let explained = explained(&found, self.storage().now());
         if explained.state == State::Present && self.peek_in(key).await?.is_none() {
             let text = REMOVED_ELSEWHERE.to_owned();
             return Ok(Explained { state: State::Deleted, text, last: None, ..explained });
@@ -146,7 +148,7 @@ fn evicted(limit: Limit, when: &str) -> (State, String) {
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::ChangePlace;
+    use emberkeep_storage::internal::ChangePlace;
 
     use super::*;
 

@@ -12,17 +12,15 @@ mod update;
 
 use bytes::Bytes;
 use emberkeep_storage::{
-    About, AckBarrier, Commit, Condition, Cursor, DeleteOutcome, Entry, ErrorKind, Expiry, Key, Level,
-    Moment, Prepared, PutOutcome, ScanPage, UnixMillis, Value, Write, hit_keys,
+    AckBarrier, Commit, Condition, Cursor, DeleteOutcome, Entry, ErrorKind, Expiry, Key, Level, PutOutcome,
+    ScanPage, UnixMillis, Value, Write,
+    internal::{About, Moment, Prepared, hit_keys},
 };
 use tokio::time::Instant;
 
-use crate::node::{
-    Node, READY_WAIT,
-    blocking::INLINE_MAX,
+use crate::{
     error::{Error, Result},
-    time::expiry,
-    traffic::HotKey,
+    node::{Node, READY_WAIT, blocking::INLINE_MAX, time::expiry, traffic::HotKey},
 };
 
 /// A write that a protocol requests.
@@ -166,7 +164,7 @@ impl Node {
             PutOutcome::Replaced => false,
             PutOutcome::Refused { current } => {
                 // The error reveals the current version, which must be durable first.
-                self.wait_for(barrier).await?;
+                self.log().wait_for(barrier).await?;
                 return Err(Error::precondition_failed(current));
             }
         };
@@ -186,10 +184,10 @@ impl Node {
         asked: Option<Level>,
         barrier: AckBarrier,
     ) -> Result<(Level, AckBarrier)> {
-        let usual = self.settings().fsync.level();
+        let usual = self.storage().settings().fsync.level();
         match asked {
             Some(level) if level != usual => {
-                self.wait_for(barrier).await?;
+                self.log().wait_for(barrier).await?;
                 Ok((level, AckBarrier::default()))
             }
             _ => Ok((usual, barrier)),
@@ -224,7 +222,7 @@ impl Node {
             return Ok(Some(Written { created: false, seq, level, deadline: None, barrier }));
         }
         // The reply reveals the state of the key, which must be durable first.
-        self.wait_for(barrier).await?;
+        self.log().wait_for(barrier).await?;
         match outcome {
             DeleteOutcome::Absent if !condition.holds(None) => Err(Error::precondition_failed(None)),
             DeleteOutcome::Absent | DeleteOutcome::Deleted => Ok(None),

@@ -1,16 +1,20 @@
 //! Locking transactions, and the single operations that need none. Nothing here waits: each call adds what its result depends on
 //! to a barrier.
 
-pub(crate) use emberkeep_storage::{Aborted, Prepared, StringView, Transaction, Waiter, Watch, Write};
+pub(crate) use emberkeep_storage::{
+    Aborted, Transaction, Write,
+    internal::{Prepared, StringView, Waiter, Watch},
+};
 use emberkeep_storage::{Error as EngineError, ErrorKind, Incr, PutOutcome};
 
-use crate::node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, error::Error, stream::StreamId};
+use crate::{
+    error::Error,
+    node::{AckBarrier, DataType, Entry, IncrOutcome, Key, Node, stream::StreamId},
+};
 
 /// Why a transaction was not written.
 #[derive(Debug)]
-pub enum Refused {
-    /// A key has changed since it was read: retry.
-    Conflict,
+pub(crate) enum Refused {
     /// There is no room for a write of this many bytes at the moment: wait with [`Node::room`], and retry.
     NoRoom(usize),
     /// Another error.
@@ -86,7 +90,7 @@ impl Node {
     }
 
     /// Chooses the keys whose writes may use the reserve of consumers.
-    pub(crate) fn set_consumer_keys(&self, is_chosen: emberkeep_storage::Chosen) {
+    pub(crate) fn set_consumer_keys(&self, is_chosen: emberkeep_storage::internal::Chosen) {
         self.engine.set_consumer_keys(is_chosen);
     }
 

@@ -5,14 +5,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use emberkeep_storage::ChangeReader;
-pub use emberkeep_storage::{Change, ChangePlace, NewValue, What};
+use emberkeep_storage::internal::ChangeReader;
+pub(crate) use emberkeep_storage::internal::{Change, ChangePlace, What};
 use tokio::{sync::Semaphore, time::timeout};
 
-use crate::node::{
-    AckBarrier, DATABASES, Level, Node,
-    blocking::run_blocking,
+use crate::{
+    databases::DATABASES,
     error::{Code, Error, Result},
+    node::{AckBarrier, Level, Node, blocking::run_blocking},
 };
 
 /// Bytes of the log per read.
@@ -56,8 +56,8 @@ impl Node {
         }
         if let Some(ChangePlace { lsn, .. }) = after {
             // A client may come from a node that is ahead, or have a write of its own that is not durable yet.
-            self.wait_for_seq(lsn.0, BEHIND_MAX).await?;
-            self.wait_for(AckBarrier::new(lsn, Level::Disk)).await?;
+            self.log().wait_for_seq(lsn.0, BEHIND_MAX).await?;
+            self.log().wait_for(AckBarrier::new(lsn, Level::Disk)).await?;
         }
         let (engine, database) = (self.engine.clone(), watched.database);
         let reader =

@@ -42,7 +42,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.channel.len() + self.payload.len() + OVERHEAD
     }
 }
@@ -110,12 +110,12 @@ impl Recent {
 
 impl Messages {
     /// Sets the subscribers, once.
-    pub fn deliver_to(&self, subscribers: Weak<dyn Subscribers>) {
+    pub(crate) fn deliver_to(&self, subscribers: Weak<dyn Subscribers>) {
         self.subscribers.get_or_init(|| subscribers);
     }
 
     /// Sends a message to all subscribers. Returns the number of those on this node. `is_own`: no other node has sent it.
-    pub fn publish(&self, message: Message, is_own: bool) -> usize {
+    pub(crate) fn publish(&self, message: Message, is_own: bool) -> usize {
         let count = self
             .subscribers
             .get()
@@ -136,12 +136,12 @@ impl Messages {
     }
 
     /// How often messages were [missed](Self::missed).
-    pub fn losses(&self) -> u64 {
+    pub(crate) fn losses(&self) -> u64 {
         self.recent.lock().losses
     }
 
     /// Disconnects the subscribers of this node, and those of its replicas.
-    pub fn missed(&self, why: &str) {
+    pub(crate) fn missed(&self, why: &str) {
         self.recent.lock().losses += 1;
         self.subscribers
             .get()
@@ -151,26 +151,26 @@ impl Messages {
     }
 
     /// Keeps the messages from now on.
-    pub fn keep(&self) {
+    pub(crate) fn keep(&self) {
         self.recent.lock().is_read = true;
     }
 
     /// Drops the messages that are too old.
-    pub fn trim(&self) {
+    pub(crate) fn trim(&self) {
         self.recent.lock().trim(Instant::now());
     }
 
     /// The number of the next message.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.recent.lock().end
     }
 
-    pub fn changes(&self) -> watch::Receiver<()> {
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.added.subscribe()
     }
 
     /// Up to `count` messages from this number on, each with whether it was published here. `None` if they are no longer kept.
-    pub fn read(&self, from: u64, count: usize) -> Option<Vec<(Message, bool)>> {
+    pub(crate) fn read(&self, from: u64, count: usize) -> Option<Vec<(Message, bool)>> {
         let recent = self.recent.lock();
         let start = recent.kept.len().checked_sub(usize::try_from(recent.end.checked_sub(from)?).ok()?)?;
         Some(
@@ -184,12 +184,12 @@ impl Messages {
     }
 
     /// Notes that a thread will read the other nodes on request.
-    pub fn connect(&self) {
+    pub(crate) fn connect(&self) {
         self.reception.send_replace(Reception::Off);
     }
 
     /// Asks for the messages of the other nodes, from now on.
-    pub fn receive(&self) {
+    pub(crate) fn receive(&self) {
         self.reception.send_if_modified(|reception| {
             let is_first = *reception == Reception::Off;
             *reception = if is_first { Reception::Connecting } else { *reception };

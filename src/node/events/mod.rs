@@ -1,4 +1,4 @@
 //! The events that clients subscribe to: changes of the data, and published messages.
 
-pub mod changes;
+pub(crate) mod changes;
 pub(crate) mod messages;

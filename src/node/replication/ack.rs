@@ -3,17 +3,17 @@
 //! An operation that takes or returns an [`AckBarrier`] is complete when the call returns, but its reply must not be sent before
 //! the barrier is reached. For pipelined requests a protocol combines the barriers and waits once, so that they share a sync.
 
-use emberkeep_storage::{AckBarrier, Level, MaySync};
+use emberkeep_storage::{AckBarrier, Level, internal::MaySync};
 
 use super::ReplicatedLog;
-use crate::node::{
-    NEARLY_FULL,
+use crate::{
     error::{Code, Error, Result},
+    node::NEARLY_FULL,
 };
 
 impl ReplicatedLog {
     /// Waits until the barrier is reached.
-    pub async fn wait_for(&self, barrier: AckBarrier) -> Result<()> {
+    pub(crate) async fn wait_for(&self, barrier: AckBarrier) -> Result<()> {
         let leader_lease = self.replication.leader_lease();
         let _counted =
             (leader_lease.allows_one() && !self.is_reached(barrier)).then(|| leader_lease.await_quorum());
@@ -21,7 +21,7 @@ impl ReplicatedLog {
     }
 
     /// As `ReplicatedLog::wait_for` on the primary of a replica set, but its own disk is enough while the quorum is not far behind.
-    pub async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
+    pub(crate) async fn wait_for_own_disk(&self, barrier: AckBarrier) -> Result<()> {
         let (mut stored, mut committed) =
             (self.replication.leader_lease().stored(), self.storage.engine.wait_for(barrier));
         loop {
@@ -43,17 +43,17 @@ impl ReplicatedLog {
     }
 
     /// Whether `ReplicatedLog::wait_for` would return at once, with an error or without.
-    pub fn is_reached(&self, barrier: AckBarrier) -> bool {
+    pub(crate) fn is_reached(&self, barrier: AckBarrier) -> bool {
         self.storage.engine.is_reached(barrier)
     }
 
     /// As `ReplicatedLog::wait_for`, but blocks this thread, as far as `may_sync` permits.
-    pub fn wait_inline(&self, barrier: AckBarrier, may_sync: MaySync) -> Result<bool> {
+    pub(crate) fn wait_inline(&self, barrier: AckBarrier, may_sync: MaySync) -> Result<bool> {
         self.storage.engine.wait_inline(barrier, may_sync).map_err(Error::from_commit)
     }
 
     /// Requests the commit without waiting: no reply depends on it.
-    pub fn request(&self, barrier: AckBarrier) {
+    pub(crate) fn request(&self, barrier: AckBarrier) {
         drop(self.storage.engine.wait_for(barrier));
     }
 
@@ -67,17 +67,17 @@ impl ReplicatedLog {
     }
 
     /// A barrier that requires all writes so far to be on the disk.
-    pub fn barrier_now(&self) -> AckBarrier {
+    pub(crate) fn barrier_now(&self) -> AckBarrier {
         self.storage.engine.barrier_now()
     }
 
     /// The barrier of a reply that any write so far may have changed.
-    pub fn barrier_of_counts(&self) -> AckBarrier {
+    pub(crate) fn barrier_of_counts(&self) -> AckBarrier {
         if self.storage.commit_level() == Level::Disk { self.barrier_now() } else { AckBarrier::default() }
     }
 
     /// As [`room`](Self::room), but leaves it to the retry to report a full disk, because a delete or a consumer has a reserve there.
-    pub async fn room_for_retry(&self, bytes: usize) -> Result<()> {
+    pub(crate) async fn room_for_retry(&self, bytes: usize) -> Result<()> {
         match self.room(bytes).await {
             Err(error) if error.code() == Code::StorageFull => {
                 tokio::time::sleep(std::time::Duration::from_millis(5)).await
@@ -88,7 +88,7 @@ impl ReplicatedLog {
     }
 
     /// Waits for room for a write of this many bytes, after one was refused as overloaded.
-    pub async fn room(&self, bytes: usize) -> Result<()> {
+    pub(crate) async fn room(&self, bytes: usize) -> Result<()> {
         loop {
             match tokio::time::timeout(crate::node::READY_WAIT, self.storage.engine.ready(bytes)).await {
                 Ok(room) => break room.map_err(Error::from_engine)?,
@@ -123,12 +123,14 @@ mod tests {
 
     use emberkeep_storage::{
         Components, ErrorKind, Settings, Write,
-        random::Random,
-        sim::{
-            around::{Around, wrap},
-            disk::SimDisk,
+        internal::{
+            random::Random,
+            sim::{
+                around::{Around, wrap},
+                disk::SimDisk,
+            },
+            vfs::File,
         },
-        vfs::File,
     };
     use futures_util::FutureExt as _;
 
@@ -168,7 +170,7 @@ mod tests {
 
         let held = gate.write().unwrap();
         let refusal = (0..10_000).find_map(|_| overwrite().err()).unwrap();
-        let check = node.health().checks.into_iter().find(|check| check.0 == "disk").unwrap();
+        let check = node.monitor().health().checks.into_iter().find(|check| check.0 == "disk").unwrap();
         drop(held);
         assert_eq!(refusal.code(), Code::Overloaded);
         assert!(refusal.detail().contains("a snapshot is freeing space"), "{refusal}");
@@ -179,10 +181,11 @@ mod tests {
     #[test]
     fn a_wait_for_a_quorum_is_counted_until_it_ends() {
         let node = Node::simulated();
-        node.replication().leader_lease().allow_one();
-        let (waits, mut barrier) = (node.replication().leader_lease().quorum_waits(), AckBarrier::default());
+        node.log().replication().leader_lease().allow_one();
+        let (waits, mut barrier) =
+            (node.log().replication().leader_lease().quorum_waits(), AckBarrier::default());
         node.put_now(Key::from("key"), Write::new(b"v"), None, &mut barrier).unwrap();
-        let mut waiting = Box::pin(node.wait_for(barrier));
+        let mut waiting = Box::pin(node.log().wait_for(barrier));
         assert!((&mut waiting).now_or_never().is_none());
         assert_eq!(*waits.borrow(), 1);
         drop(waiting);

@@ -53,13 +53,13 @@ impl Default for LeaderLease {
 
 impl LeaderLease {
     /// Marks this member as the primary. Call it before the engine leads.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.lease_end.store(0, Ordering::SeqCst);
         self.changes.fetch_or(1, Ordering::SeqCst);
     }
 
     /// Ends the leadership. Call it before another member may be elected. The engine may take long to step down, if its disk hangs.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         let next = |changes: u64| (changes % 2 == 1).then_some(changes + 1);
         if self.changes.try_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok() {
             self.changed.send_replace(());
@@ -67,53 +67,53 @@ impl LeaderLease {
     }
 
     /// Extends the lease: no other member is elected before `until`.
-    pub fn renew(&self, until: Duration) {
+    pub(crate) fn renew(&self, until: Duration) {
         self.lease_end.fetch_max(until.as_nanos() as u64, Ordering::SeqCst);
         self.changed.send_replace(());
     }
 
     /// Records that the frames of this primary up to `last` are on the disk of this member, or on those of a quorum.
-    pub fn note_stored(&self, last: Lsn) {
+    pub(crate) fn note_stored(&self, last: Lsn) {
         self.stored.send_if_modified(|stored| std::mem::replace(stored, last.max(*stored)) < last);
     }
 
     /// Subscribes to the LSN of [`note_stored`](Self::note_stored).
-    pub fn stored(&self) -> watch::Receiver<Lsn> {
+    pub(crate) fn stored(&self) -> watch::Receiver<Lsn> {
         self.stored.subscribe()
     }
 
     /// Lets writes that ask for the level ONE be acknowledged without a quorum. Call it before the member starts.
-    pub fn allow_one(&self) {
+    pub(crate) fn allow_one(&self) {
         self.quorum_waits.get_or_init(watch::Sender::default);
     }
 
-    pub fn allows_one(&self) -> bool {
+    pub(crate) fn allows_one(&self) -> bool {
         self.quorum_waits.get().is_some()
     }
 
     /// Counts a wait for a quorum until the caller drops the result. Meanwhile the leader delays no entry that the quorum needs.
-    pub fn await_quorum(&self) -> Option<QuorumWait<'_>> {
+    pub(crate) fn await_quorum(&self) -> Option<QuorumWait<'_>> {
         self.quorum_waits.get().inspect(|waits| waits.send_modify(|waits| *waits += 1)).map(QuorumWait)
     }
 
     /// Subscribes to the count of [`await_quorum`](Self::await_quorum). Never zero if every write needs a quorum.
-    pub fn quorum_waits(&self) -> watch::Receiver<usize> {
+    pub(crate) fn quorum_waits(&self) -> watch::Receiver<usize> {
         self.quorum_waits.get().map_or_else(|| watch::Sender::new(1).subscribe(), watch::Sender::subscribe)
     }
 
     /// Whether this node was the primary of a replica set, and is not any more.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         let changes = self.changes.load(Ordering::SeqCst);
         changes > 0 && changes.is_multiple_of(2)
     }
 
     /// How often this member has stepped down.
-    pub fn ended(&self) -> u64 {
+    pub(crate) fn ended(&self) -> u64 {
         self.changes.load(Ordering::SeqCst) / 2
     }
 
     /// Whether this node is the primary of a replica set, or is about to become it.
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.changes.load(Ordering::SeqCst) % 2 == 1
     }
 
@@ -124,13 +124,13 @@ impl LeaderLease {
 
 impl ReplicatedLog {
     /// Whether requests that have arrived may run: this node has a valid lease, or does not answer as the primary of a set.
-    pub fn has_lease(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         let leader_lease = self.replication.leader_lease();
         !leader_lease.is_running() || leader_lease.covers(self.storage.monotonic())
     }
 
     /// Waits until the requests that have arrived may run: a quorum has confirmed this primary, or it has stepped down.
-    pub async fn wait_for_lease(&self) {
+    pub(crate) async fn wait_for_lease(&self) {
         let (leader_lease, arrived) = (self.replication.leader_lease(), self.storage.monotonic());
         // The sender lives in the node.
         leader_lease
@@ -144,7 +144,7 @@ impl ReplicatedLog {
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::Role;
+    use emberkeep_storage::internal::Role;
     use futures_util::FutureExt as _;
 
     use super::*;

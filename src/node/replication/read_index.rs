@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{Lsn, Role};
+use emberkeep_storage::{Lsn, internal::Role};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -53,20 +53,20 @@ pub(crate) struct ReadIndex {
 
 impl ReadIndex {
     /// Sets the level of `--default-read-level`, once.
-    pub fn set_level(&self, level: ReadLevel) {
+    pub(crate) fn set_level(&self, level: ReadLevel) {
         self.level.get_or_init(|| level);
     }
 
-    pub fn set_remote(&self, is_remote: bool) {
+    pub(crate) fn set_remote(&self, is_remote: bool) {
         self.is_remote.store(is_remote, Ordering::Relaxed);
     }
 
-    pub fn is_remote(&self) -> bool {
+    pub(crate) fn is_remote(&self) -> bool {
         self.is_remote.load(Ordering::Relaxed)
     }
 
     /// The level of a read on this member. `accepts_stale`: its client prefers an old value to an error.
-    pub fn level(&self, accepts_stale: bool) -> ReadLevel {
+    pub(crate) fn level(&self, accepts_stale: bool) -> ReadLevel {
         match self.level.get().copied().unwrap_or_default() {
             ReadLevel::Latest if !accepts_stale => ReadLevel::Latest,
             ReadLevel::Latest | ReadLevel::PreferLatest if !self.is_remote() => ReadLevel::PreferLatest,
@@ -74,12 +74,12 @@ impl ReadIndex {
         }
     }
 
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.level(false) != ReadLevel::One
     }
 
     /// Calls `ask` whenever reads wait. Never returns.
-    pub async fn serve<F: Future<Output = Option<Lsn>>>(&self, ask: impl Fn() -> F) {
+    pub(crate) async fn serve<F: Future<Output = Option<Lsn>>>(&self, ask: impl Fn() -> F) {
         loop {
             while self.needed.load(Ordering::SeqCst) <= self.begun.load(Ordering::SeqCst) {
                 self.wanted.notified().await;
@@ -101,18 +101,18 @@ impl ReadIndex {
 
 impl ReplicatedLog {
     /// Whether this node may lack an acknowledged write.
-    pub fn may_be_stale(&self) -> bool {
+    pub(crate) fn may_be_stale(&self) -> bool {
         !self.has_lease() || self.role() == Role::Replica
     }
 
     /// Whether a read without a level must first [catch up](Self::catch_up).
-    pub fn must_catch_up(&self) -> bool {
+    pub(crate) fn must_catch_up(&self) -> bool {
         self.is_member() && self.replication.read_index.is_on() && self.may_be_stale()
     }
 
     /// Waits until this member has every write that was acknowledged before the call. Waits for an election as long as a write does.
     /// False if no primary answers by then, or if this member lags.
-    pub async fn catch_up(&self) -> bool {
+    pub(crate) async fn catch_up(&self) -> bool {
         let position = async {
             loop {
                 let (position, view) = (self.read_position().await, self.set_view());
@@ -127,7 +127,7 @@ impl ReplicatedLog {
     }
 
     /// As [`catch_up`](Self::catch_up), but asks only once, and gives up after [`CATCH_UP_MAX`].
-    pub async fn try_catch_up(&self) -> bool {
+    pub(crate) async fn try_catch_up(&self) -> bool {
         let caught_up = async {
             let Some(position) = self.read_position().await else { return false };
             self.until_applied(position).await
@@ -154,7 +154,7 @@ impl ReplicatedLog {
     }
 
     /// On the primary: an LSN that covers every write that any node has acknowledged before the call.
-    pub async fn commit_position(&self) -> Option<Lsn> {
+    pub(crate) async fn commit_position(&self) -> Option<Lsn> {
         let lease = self.replication.leader_lease();
         let step_downs = lease.ended();
         (self.role() == Role::Primary).then_some(())?;

@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Lsn, Role};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{Lsn, internal::Role};
 use tokio::time::timeout;
 
 use super::{Advertised, ReplicatedLog, Replication};
@@ -24,7 +24,7 @@ pub(super) struct Replicas {
 
 /// A replica that is connected.
 #[derive(Clone, Debug)]
-pub struct Replica {
+pub(crate) struct Replica {
     /// Where clients reach the replica.
     pub at: Advertised,
     /// Everything up to here is on the replica's disk and visible to its readers.
@@ -96,7 +96,7 @@ impl Replication {
     }
 
     /// Removes a replica that has disconnected.
-    pub fn leave(&self, id: u64) {
+    pub(crate) fn leave(&self, id: u64) {
         self.replicas.lock().connected.remove(&id);
         self.confirmed.send_replace(());
     }
@@ -104,7 +104,7 @@ impl Replication {
 
 impl ReplicatedLog {
     /// The replicas that are connected, and the other members of the replica set that this node leads.
-    pub fn replicas(&self) -> Vec<Replica> {
+    pub(crate) fn replicas(&self) -> Vec<Replica> {
         let (now, log_bytes) = (self.storage.clock.monotonic(), self.storage.engine.stats().log_bytes);
         let view = |replica: &Connected| {
             let behind_frames = self.storage.engine.frames_behind(replica.lsn);
@@ -126,7 +126,7 @@ impl ReplicatedLog {
     }
 
     /// [`replicas`](Self::replicas) without silent and remote members. Redisson waits for as many replicas as `INFO` lists.
-    pub fn answering_replicas(&self) -> Vec<Replica> {
+    pub(crate) fn answering_replicas(&self) -> Vec<Replica> {
         let (mut replicas, view, set) = (self.replicas(), self.set_view(), self.replication.set.read());
         replicas.retain(|replica| set.silent.iter().all(|id| set.members.get(id) != Some(&replica.at)));
         replicas.retain(|replica| {
@@ -137,7 +137,7 @@ impl ReplicatedLog {
 
     /// Adds a replica that has connected. It has everything up to `lsn`, and lacks `missing_bytes` of the log. Returns its
     /// number.
-    pub fn replica_joined(
+    pub(crate) fn replica_joined(
         &self,
         at: Advertised,
         lsn: Lsn,
@@ -165,14 +165,14 @@ impl ReplicatedLog {
     }
 
     /// The connected replicas that cannot read this format version, each as a part of an error.
-    pub fn old_replicas(&self, version: u16) -> Vec<String> {
+    pub(crate) fn old_replicas(&self, version: u16) -> Vec<String> {
         let replicas = self.replication.replicas.lock();
         let old = replicas.connected.values().filter(|replica| replica.format_max < version);
         old.map(|replica| format!("the replica {} runs an earlier release", replica.at.http)).collect()
     }
 
     /// Records that this node has announced everything up to `lsn` to a replica.
-    pub fn announced_to_replica(&self, id: u64, lsn: Lsn) {
+    pub(crate) fn announced_to_replica(&self, id: u64, lsn: Lsn) {
         let now = self.storage.clock.monotonic();
         if let Some(replica) = self.replication.replicas.lock().connected.get_mut(&id)
             && replica.announced.len() < ANNOUNCED_MAX
@@ -182,7 +182,7 @@ impl ReplicatedLog {
     }
 
     /// Records that a replica has everything up to `lsn` on its disk, and has received `bytes` of frames on this connection.
-    pub fn replica_confirmed(&self, id: u64, lsn: Lsn, bytes: u64) {
+    pub(crate) fn replica_confirmed(&self, id: u64, lsn: Lsn, bytes: u64) {
         let stats = self.storage.engine.stats();
         // A replica cannot have more than this node has made durable.
         let (lsn, log_bytes) = (lsn.min(stats.durable), stats.log_bytes);
@@ -198,7 +198,7 @@ impl ReplicatedLog {
     }
 
     /// How many replicas have everything up to `lsn` on their disks.
-    pub fn replicas_with(&self, lsn: Lsn) -> usize {
+    pub(crate) fn replicas_with(&self, lsn: Lsn) -> usize {
         let connected =
             self.replication.replicas.lock().connected.values().filter(|replica| replica.lsn >= lsn).count();
         let members =
@@ -210,7 +210,7 @@ impl ReplicatedLog {
     }
 
     /// Waits until `count` replicas have everything up to `lsn` on their disks, or `within` has passed.
-    pub async fn wait_for_replicas(&self, lsn: Lsn, count: usize, within: Option<Duration>) -> usize {
+    pub(crate) async fn wait_for_replicas(&self, lsn: Lsn, count: usize, within: Option<Duration>) -> usize {
         let confirmed = || self.replicas_with(lsn);
         let mut changes = self.replication.confirmed.subscribe();
         let enough = async {

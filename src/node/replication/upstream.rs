@@ -2,14 +2,14 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Lsn, Role, UnixMillis};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{Lsn, UnixMillis, internal::Role};
 use tokio::{sync::watch, time::timeout};
 
 use super::{Advertised, REMOVED, ReplicatedLog, Replication};
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
-    report::{Check, Status},
+    node::report::{Check, Status},
 };
 
 /// How long a request waits for a new primary of the replica set: usually there is one within two seconds.
@@ -23,11 +23,11 @@ const FORWARDED_WAIT: Duration = Duration::from_secs(2);
 /// Why a replica is not connected, before its first attempt.
 pub(crate) const NOT_TRIED: &str = "not tried yet";
 /// More than 100 years: the data of a node can be of any age.
-pub const AGE_UNKNOWN: Duration = Duration::from_secs(u32::MAX as u64);
+pub(crate) const AGE_UNKNOWN: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// The primary of this node, as far as it is known.
 #[derive(Clone, Debug)]
-pub struct Upstream {
+pub(crate) struct Upstream {
     /// The address of the primary.
     pub primary: Address,
     /// The primary's Redis port, once that is known.
@@ -44,14 +44,14 @@ pub struct Upstream {
 
 impl Upstream {
     /// The node that takes the writes: of a chain of replicas, the first one.
-    pub fn takes_writes(&self) -> &Address {
+    pub(crate) fn takes_writes(&self) -> &Address {
         self.follows.as_ref().unwrap_or(&self.primary)
     }
 }
 
 /// The connection of a replica to its primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Link {
+pub(crate) enum Link {
     /// The primary does not answer, for this reason.
     Connecting(String),
     /// The primary's snapshot is being copied: bytes copied, and bytes in total.
@@ -66,7 +66,7 @@ pub enum Link {
 
 /// The result of a hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandOver {
+pub(crate) enum HandOver {
     /// The primary takes no more writes, and this node has everything.
     Done,
     /// The primary still takes writes, and this node cannot follow it.
@@ -90,7 +90,7 @@ pub(crate) enum TakeOverAnswer {
 
 /// The order for the thread that follows a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
+pub(crate) enum Order {
     /// There is no primary to follow.
     Idle,
     /// Follow this primary.
@@ -103,7 +103,7 @@ pub enum Order {
 
 impl Replication {
     /// Gives the thread that follows a primary a new order.
-    pub fn order(&self, order: Order) {
+    pub(crate) fn order(&self, order: Order) {
         let upstream = match &order {
             Order::Idle | Order::Lead(_) => None,
             // This node continues to follow until the hand-over.
@@ -181,7 +181,7 @@ impl Replication {
 
     /// Records the primary that this node's replica set has elected. `None`: there is none yet, or it is this node. The primary
     /// sends its frames without being asked.
-    pub fn elected(&self, primary: Option<Advertised>) {
+    pub(crate) fn elected(&self, primary: Option<Advertised>) {
         *self.upstream.lock() = primary.map(|Advertised { http, resp }| Upstream {
             primary: http,
             resp,
@@ -193,17 +193,17 @@ impl Replication {
     }
 
     /// The current and all later orders for the thread that follows a primary.
-    pub fn orders(&self) -> watch::Receiver<Order> {
+    pub(crate) fn orders(&self) -> watch::Receiver<Order> {
         self.order.subscribe()
     }
 
     /// Records that readers of this node see everything up to `lsn`.
-    pub fn applied(&self, lsn: Lsn) {
+    pub(crate) fn applied(&self, lsn: Lsn) {
         self.applied.send_replace(lsn);
     }
 
     /// Changes the known state of the primary, unless another one was chosen meanwhile.
-    pub fn report(&self, primary: &Address, change: impl FnOnce(&mut Upstream)) {
+    pub(crate) fn report(&self, primary: &Address, change: impl FnOnce(&mut Upstream)) {
         if let Some(upstream) = self.upstream.lock().as_mut().filter(|upstream| upstream.primary == *primary)
         {
             change(upstream);
@@ -256,7 +256,7 @@ impl ReplicatedLog {
     }
 
     /// Waits while this node's replica set elects a primary, so that a failover only delays requests.
-    pub async fn wait_for_election(&self) {
+    pub(crate) async fn wait_for_election(&self) {
         let is_over = || !self.is_member() || self.role() == Role::Primary || self.upstream().is_some();
         let deadline = self.storage.clock.monotonic() + ELECTION_MAX;
         while !is_over() && !self.set_view().lacks_quorum && self.storage.clock.monotonic() < deadline {
@@ -265,7 +265,7 @@ impl ReplicatedLog {
     }
 
     /// Waits until a node other than `primary` takes the writes.
-    pub async fn until_replaced(&self, primary: &Address) {
+    pub(crate) async fn until_replaced(&self, primary: &Address) {
         let is_other = |upstream: Upstream| upstream.takes_writes() != primary;
         while self.role() == Role::Replica && !self.upstream().is_some_and(is_other) {
             tokio::time::sleep(REPLACED_POLL).await;
@@ -278,12 +278,12 @@ impl ReplicatedLog {
     }
 
     /// The primary that this node follows.
-    pub fn upstream(&self) -> Option<Upstream> {
+    pub(crate) fn upstream(&self) -> Option<Upstream> {
         self.replication.upstream.lock().clone()
     }
 
     /// How old the data of this node can be: the time since it was last up to date with its primary.
-    pub fn staleness(&self) -> Option<Duration> {
+    pub(crate) fn staleness(&self) -> Option<Duration> {
         if self.role() == Role::Primary {
             return None;
         }
@@ -300,7 +300,7 @@ impl ReplicatedLog {
 
     /// Waits until this member has a write that it has forwarded, so that its client reads it here. If that takes too long, this
     /// node serves no reads until it has it.
-    pub async fn wait_for_forwarded(&self, lsn: Lsn) {
+    pub(crate) async fn wait_for_forwarded(&self, lsn: Lsn) {
         let mut applied = self.replication.applied.subscribe();
         let reached = applied.wait_for(|applied| *applied >= lsn || self.role() == Role::Primary);
         if self.lacks_forwarded() || timeout(FORWARDED_WAIT, reached).await.is_err() {
@@ -314,7 +314,7 @@ impl ReplicatedLog {
     }
 
     /// Waits until this node has the frame `seq`, which a client has seen on another node, so that it reads its own write.
-    pub async fn wait_for_seq(&self, seq: u64, within: Duration) -> Result<()> {
+    pub(crate) async fn wait_for_seq(&self, seq: u64, within: Duration) -> Result<()> {
         let lsn = Lsn(seq);
         if lsn == Lsn::ZERO {
             return Ok(());

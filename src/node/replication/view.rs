@@ -80,12 +80,12 @@ impl Replication {
 }
 
 impl ReplicatedLog {
-    pub fn set_view(&self) -> Arc<SetView> {
+    pub(crate) fn set_view(&self) -> Arc<SetView> {
         self.replication.view.read().clone()
     }
 
     /// Whether writes wait for a long one that is still being replicated.
-    pub fn is_replicating(&self) -> bool {
+    pub(crate) fn is_replicating(&self) -> bool {
         self.set_view().trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Transfer)
     }
 }

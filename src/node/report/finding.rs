@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, fmt};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,32 +38,32 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
-    pub fn new(level: Severity, sentence: impl Into<String>) -> Finding {
+    pub(crate) fn new(level: Severity, sentence: impl Into<String>) -> Finding {
         Finding { level, sentence: sentence.into(), reason: None, next: None, run: None }
     }
 
-    pub fn because(self, reason: impl Into<String>) -> Finding {
+    pub(crate) fn because(self, reason: impl Into<String>) -> Finding {
         Finding { reason: Some(reason.into()), ..self }
     }
 
-    pub fn next(self, step: impl Into<String>) -> Finding {
+    pub(crate) fn next(self, step: impl Into<String>) -> Finding {
         Finding { next: Some(step.into()), ..self }
     }
 
     /// Sorts the worst finding first. While writes fail, their cause precedes other findings of its level.
-    pub fn rank(&self, writes: bool) -> (Reverse<Severity>, bool) {
+    pub(crate) fn rank(&self, writes: bool) -> (Reverse<Severity>, bool) {
         (Reverse(self.level), !writes && self.sentence.starts_with(SAFE_BUT))
     }
 
     /// Removes the claim of safety, for a verdict that contradicts it.
-    pub fn withdraw_safety(&mut self) {
+    pub(crate) fn withdraw_safety(&mut self) {
         if let Some(problem) = self.sentence.strip_prefix(SAFE_BUT) {
             self.sentence = format!("Warning: {problem}");
         }
     }
 
     /// Rewords a finding of another node, which is called `reporter` here. `origin` says where the finding applies.
-    pub fn relayed(&self, reporter: &str, origin: &str) -> Finding {
+    pub(crate) fn relayed(&self, reporter: &str, origin: &str) -> Finding {
         let (finding, end) = (self.about(reporter), format!(" ({origin})."));
         // A chain of read replicas relays a finding several times.
         let sentence = finding.sentence.trim_end_matches(&end).trim_end_matches('.').to_owned() + &end;
@@ -71,7 +71,7 @@ impl Finding {
     }
 
     /// The finding of another node without its judgement, as the reason of a finding here.
-    pub fn cause(&self, reporter: &str) -> String {
+    pub(crate) fn cause(&self, reporter: &str) -> String {
         let Finding { sentence, reason, .. } = self.about(reporter);
         match (sentence.trim_end_matches('.').split_once(": "), reason) {
             (Some((_, cause)), Some(reason)) => format!("{cause}; {reason}"),
@@ -82,7 +82,7 @@ impl Finding {
     }
 
     /// Calls the node that has made this finding `reporter`.
-    pub fn about(&self, reporter: &str) -> Finding {
+    pub(crate) fn about(&self, reporter: &str) -> Finding {
         let reword = |text: &String| {
             ["this server", "this node", "this member"]
                 .iter()
@@ -97,7 +97,7 @@ impl Finding {
     }
 
     /// Addresses the command to another node. Without its address, the command and the clause that introduces it are dropped.
-    pub fn run_at(self, node: Option<&Address>) -> Finding {
+    pub(crate) fn run_at(self, node: Option<&Address>) -> Finding {
         match (&self.run, node) {
             (None, _) => self,
             (Some(run), Some(node)) => {
@@ -112,7 +112,7 @@ impl Finding {
         }
     }
 
-    pub fn run(self, arguments: &str) -> Finding {
+    pub(crate) fn run(self, arguments: &str) -> Finding {
         Finding { run: Some(format!("{} {arguments}", crate::name::PRODUCT)), ..self }
     }
 }

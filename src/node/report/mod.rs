@@ -7,7 +7,7 @@ pub(crate) mod sizing;
 
 /// The state of a node, or of a part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
+pub(crate) enum Status {
     /// Everything works.
     Ok,
     /// The node or part works, but needs the attention of an operator.

@@ -44,7 +44,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// The name of the kind in JSON.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         serde_json::json!(self).as_str().expect("it is a name").to_owned()
     }
 }
@@ -74,7 +74,7 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    pub fn finding(&self) -> Option<Finding> {
+    pub(crate) fn finding(&self) -> Option<Finding> {
         let sentence = self.stalled.then(|| format!("An operation has stalled: {}.", self.description))?;
         let finding = Finding { reason: self.problem.clone(), ..Finding::new(Severity::Warn, sentence) };
         Some(match &self.remedy {
@@ -100,7 +100,7 @@ pub(crate) struct Progress(Arc<Mutex<Running>>);
 
 impl Progress {
     /// Sets the bytes of the current attempt. A higher `done` is progress.
-    pub fn set_bytes(&self, done: u64, left: Option<u64>) {
+    pub(crate) fn set_bytes(&self, done: u64, left: Option<u64>) {
         let mut running = self.0.lock();
         if done > running.operation.bytes_done {
             running.progress_at = Instant::now();
@@ -109,29 +109,29 @@ impl Progress {
     }
 
     /// Notes progress that moves no bytes, such as a completed step.
-    pub fn advance(&self) {
+    pub(crate) fn advance(&self) {
         self.0.lock().progress_at = Instant::now();
     }
 
     /// Notes an obstacle or a failed attempt. It stays until [`unblock`](Self::unblock), so that retries do not hide it.
-    pub fn block(&self, problem: impl Into<String>, remedy: Option<String>) {
+    pub(crate) fn block(&self, problem: impl Into<String>, remedy: Option<String>) {
         let mut running = self.0.lock();
         running.blocked_at.get_or_insert_with(Instant::now);
         (running.operation.problem, running.operation.remedy) = (Some(problem.into()), remedy);
     }
 
-    pub fn unblock(&self) {
+    pub(crate) fn unblock(&self) {
         let mut running = self.0.lock();
         (running.blocked_at, running.operation.problem, running.operation.remedy) = (None, None, None);
     }
 
     /// The time since the last progress.
-    pub fn idle(&self) -> Duration {
+    pub(crate) fn idle(&self) -> Duration {
         self.0.lock().progress_at.elapsed()
     }
 
     /// Returns when an attempt that begins now has made no progress for [`UNDO_AFTER`].
-    pub async fn until_overdue(&self) {
+    pub(crate) async fn until_overdue(&self) {
         let mut left = UNDO_AFTER;
         while !left.is_zero() {
             sleep(left).await;
@@ -157,7 +157,7 @@ pub(crate) struct Operations(Mutex<Vec<Weak<Mutex<Running>>>>);
 
 impl Operations {
     /// Lists an operation. The description becomes part of a finding, so it has no value that keeps changing.
-    pub fn begin(&self, kind: Kind, description: impl Into<String>) -> Progress {
+    pub(crate) fn begin(&self, kind: Kind, description: impl Into<String>) -> Progress {
         let operation = Operation { kind, description: description.into(), ..Operation::default() };
         let running = Running { operation, progress_at: Instant::now(), blocked_at: None };
         let (running, mut all) = (Arc::new(Mutex::new(running)), self.0.lock());
@@ -166,7 +166,7 @@ impl Operations {
         Progress(running)
     }
 
-    pub fn list(&self) -> Vec<Operation> {
+    pub(crate) fn list(&self) -> Vec<Operation> {
         self.0.lock().iter().filter_map(Weak::upgrade).map(|running| Progress(running).describe()).collect()
     }
 }

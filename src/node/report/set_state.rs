@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -36,12 +36,12 @@ pub(crate) enum Guarantee {
 
 impl Guarantee {
     /// The name of the guarantee in JSON.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         serde_json::json!(self).as_str().expect("it is a name").to_owned()
     }
 
     /// Describes what this guarantee may lose. `has_copies`: the operator has reason to expect more than one disk.
-    pub fn risk(self, has_copies: bool) -> Option<Finding> {
+    pub(crate) fn risk(self, has_copies: bool) -> Option<Finding> {
         let (sentence, next) = match self {
             Guarantee::Unknown => (
                 "The durability of some writes is not known.",
@@ -137,7 +137,7 @@ pub(crate) struct Memory {
 
 impl Memory {
     /// Whether entries that cannot be evicted leave no room for writes.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.max_bytes.is_some_and(|max| self.unevictable_bytes >= max - max / 1000)
     }
 }
@@ -148,19 +148,19 @@ pub(crate) fn nearly_fills(bytes: u64, max: u64) -> bool {
 }
 
 impl SetState {
-    pub fn worst_finding(&self) -> Option<&Finding> {
+    pub(crate) fn worst_finding(&self) -> Option<&Finding> {
         self.findings.iter().min_by_key(|finding| finding.rank(self.writes))
     }
 
     /// Whether the reporting set does not reach the first set that has these `nodes`.
-    pub fn misses(&self, nodes: &[Advertised]) -> bool {
+    pub(crate) fn misses(&self, nodes: &[Advertised]) -> bool {
         let knows_others = !nodes.is_empty()
             && !self.first_nodes.is_empty()
             && nodes.iter().all(|node| !self.first_nodes.contains(&node.http));
         self.misses_first || knows_others
     }
 
-    pub fn refuse_writes(&mut self, why: Finding) {
+    pub(crate) fn refuse_writes(&mut self, why: Finding) {
         (self.writes, self.survives_failures) = (false, 0);
         self.findings.push(why);
     }
@@ -173,12 +173,12 @@ pub(crate) struct Survey(watch::Sender<Answers>);
 type Answers = BTreeMap<Option<u16>, SetState>;
 
 impl Survey {
-    pub fn answers(&self) -> watch::Ref<'_, Answers> {
+    pub(crate) fn answers(&self) -> watch::Ref<'_, Answers> {
         self.0.borrow()
     }
 
     /// A silent set keeps its members, so that the overview can still name them.
-    pub fn record(&self, set: Option<u16>, mut state: SetState) {
+    pub(crate) fn record(&self, set: Option<u16>, mut state: SetState) {
         self.0.send_modify(|answers| {
             if let Some(last) = answers.remove(&set).filter(|_| state.is_silent) {
                 state.members = last.members;
@@ -188,12 +188,12 @@ impl Survey {
     }
 
     /// Forgets the sets that are no longer asked.
-    pub fn retain(&self, is_asked: impl Fn(Option<u16>) -> bool) {
+    pub(crate) fn retain(&self, is_asked: impl Fn(Option<u16>) -> bool) {
         self.0.send_modify(|answers| answers.retain(|set, _| is_asked(*set)));
     }
 
     /// Changes with each answer, and with each round of questions.
-    pub fn subscribe(&self) -> watch::Receiver<Answers> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Answers> {
         self.0.subscribe()
     }
 }

@@ -6,10 +6,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{LiveSettings, of_set::accept_excess};
-use crate::node::{
-    configuration::{document::is_joined, set_settings::Values},
+use crate::{
     error::Result,
-    report::{Check, Status},
+    node::{
+        configuration::{document::is_joined, set_settings::Values},
+        report::{Check, Status},
+    },
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,7 +25,7 @@ pub(crate) struct Inheritance {
 
 impl LiveSettings {
     /// The inheritance that this set, the first, passes on.
-    pub fn inheritance(&self) -> Result<Inheritance> {
+    pub(crate) fn inheritance(&self) -> Result<Inheritance> {
         let (eviction, notifications) =
             (self.storage.policy().name().to_owned(), self.notifications().borrow().clone());
         Ok(Inheritance {
@@ -35,7 +37,7 @@ impl LiveSettings {
     }
 
     /// Stores an inheritance in the log of this set, and applies it. May be repeated.
-    pub async fn inherit(
+    pub(crate) async fn inherit(
         self: &Arc<Self>,
         Inheritance { eviction, notifications, functions, format }: Inheritance,
     ) -> Result<()> {
@@ -58,7 +60,7 @@ impl LiveSettings {
         Ok(())
     }
 
-    pub fn has_joined(&self) -> bool {
+    pub(crate) fn has_joined(&self) -> bool {
         self.topology.placement().is_some_and(|placement| is_joined(&placement))
     }
 
@@ -68,7 +70,7 @@ impl LiveSettings {
     }
 
     /// Applies the inherited letters at the startup or promotion of a set of one node.
-    pub fn resume_inherited(&self) {
+    pub(crate) fn resume_inherited(&self) {
         self.inherited_letters().into_iter().for_each(|letters| self.set_notifications(letters));
     }
 

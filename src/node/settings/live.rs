@@ -3,29 +3,27 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{LiveSettings, of_set::accept_excess};
-use crate::node::{
-    access::Caller,
-    blocking::run_blocking,
-    configuration::set_settings::Values,
+use crate::{
     error::{Error, Result},
+    node::{access::Caller, blocking::run_blocking, configuration::set_settings::Values},
 };
 
 /// Sets the level of the log.
-pub type SetLogLevel = fn(&str) -> Result<()>;
+pub(crate) type SetLogLevel = fn(&str) -> Result<()>;
 
 impl LiveSettings {
     /// Registers the function that sets the log level.
-    pub fn on_log_level(&self, set: SetLogLevel) {
+    pub(crate) fn on_log_level(&self, set: SetLogLevel) {
         self.set_log_level.get_or_init(|| set);
     }
 
-    pub fn set_log_level(&self, level: &str) -> Result<()> {
+    pub(crate) fn set_log_level(&self, level: &str) -> Result<()> {
         self.set_log_level.get().map_or(Ok(()), |set| set(level))
     }
 
     /// Stores checked values, and applies them. The primary of a set checks the `caller`. If the policy evicts nothing, the cache may
     /// stay above a new limit, and refuses writes until entries are deleted.
-    pub async fn change_values(
+    pub(crate) async fn change_values(
         self: &Arc<Self>,
         mut change: Values,
         by: &str,
@@ -44,7 +42,7 @@ impl LiveSettings {
     }
 
     /// Changes the memory limit of this node only, without storing it.
-    pub async fn limit_memory_here(&self, max_bytes: u64, by: &str) -> Result<()> {
+    pub(crate) async fn limit_memory_here(&self, max_bytes: u64, by: &str) -> Result<()> {
         tracing::info!(target: "audit", max_bytes, "settings were changed by={by}");
         let engine = self.storage.engine.clone();
         run_blocking(move || engine.set_max_bytes(max_bytes).map_err(Error::from_engine))
@@ -53,7 +51,7 @@ impl LiveSettings {
     }
 
     /// The time after which a change leads to a snapshot on the disk. `None`: there are no timed snapshots.
-    pub fn checkpoint_interval(&self) -> Option<Duration> {
+    pub(crate) fn checkpoint_interval(&self) -> Option<Duration> {
         self.storage.engine.checkpoint_interval().filter(|_| !self.storage.is_memory_only())
     }
 }

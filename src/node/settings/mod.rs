@@ -1,13 +1,13 @@
 //! The settings that can change while the node runs, on this node, in its replica set or in its cluster.
 
 pub(crate) mod inheritance;
-pub mod live;
+pub(crate) mod live;
 pub(crate) mod of_cluster;
 pub(crate) mod of_set;
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 use tokio::sync::watch;
 
 use self::{

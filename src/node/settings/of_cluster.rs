@@ -5,12 +5,13 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{AckBarrier, Role};
+use emberkeep_storage::{AckBarrier, internal::Role};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::LiveSettings;
 use crate::{
+    error::{Code, Error, Result},
     node::{
         access::Caller,
         blocking::run_blocking,
@@ -18,7 +19,6 @@ use crate::{
             document::refuse_if_fenced,
             key_rules::{KeyRules, RulesChange},
         },
-        error::{Code, Error, Result},
         report::{Check, Status},
     },
     placement::FIRST,
@@ -50,18 +50,18 @@ pub(super) struct RuleFlags {
 
 impl LiveSettings {
     /// Connects this node with its cluster, once.
-    pub fn forward_rules_by(&self, way: Weak<dyn ForwardRules>) {
+    pub(crate) fn forward_rules_by(&self, way: Weak<dyn ForwardRules>) {
         self.cluster.get_or_init(|| way);
     }
 
     /// The stored rules.
-    pub fn key_rules(&self) -> KeyRules {
+    pub(crate) fn key_rules(&self) -> KeyRules {
         self.config.cached_document().key_rules.clone()
     }
 
     /// # Errors
     /// `InvalidArgument` for rules that must not be stored.
-    pub fn check_rules(&self, change: &RulesChange) -> Result<()> {
+    pub(crate) fn check_rules(&self, change: &RulesChange) -> Result<()> {
         let rules = self.key_rules();
         if rules.has(change) {
             return Ok(());
@@ -70,7 +70,11 @@ impl LiveSettings {
     }
 
     /// Changes the rules of the cluster. Returns when the change is durable.
-    pub async fn change_rules(self: &Arc<Self>, change: RulesChange, by: Option<Caller>) -> Result<()> {
+    pub(crate) async fn change_rules(
+        self: &Arc<Self>,
+        change: RulesChange,
+        by: Option<Caller>,
+    ) -> Result<()> {
         self.check_rules(&change)?;
         if change.is_empty() {
             return Ok(());
@@ -97,7 +101,7 @@ impl LiveSettings {
     }
 
     /// Stores a change on the primary of the first set.
-    pub async fn store_rules(self: &Arc<Self>, change: RulesChange, by: Option<Caller>) -> Result<()> {
+    pub(crate) async fn store_rules(self: &Arc<Self>, change: RulesChange, by: Option<Caller>) -> Result<()> {
         // A deposed primary must not confirm that there is nothing to change.
         self.log.wait_for_lease().await;
         if self.log.role() != Role::Primary {
@@ -141,7 +145,7 @@ impl LiveSettings {
     }
 
     /// Stores what the flags add to the rules. Retries until that succeeds, or a later call brings other flags.
-    pub async fn store_rule_flags(self: Arc<Self>, wanted: RulesChange) {
+    pub(crate) async fn store_rule_flags(self: Arc<Self>, wanted: RulesChange) {
         // The configuration of any other node may be uncommitted, or be replaced by that of a cluster.
         let is_alone = !self.log.is_member() && self.topology.placement().is_none();
         let mut is_stored = is_alone && self.key_rules().has(&wanted);

@@ -9,16 +9,18 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{AckBarrier, Role};
+use emberkeep_storage::{AckBarrier, internal::Role};
 use tokio::sync::watch;
 
 use super::LiveSettings;
-use crate::node::{
-    access::Caller,
-    blocking::run_blocking,
-    configuration::set_settings::{NO_LIMIT, Stored, Values},
+use crate::{
     error::{Code, Error, Result},
-    storage::policy::Policy,
+    node::{
+        access::Caller,
+        blocking::run_blocking,
+        configuration::set_settings::{NO_LIMIT, Stored, Values},
+        storage::policy::Policy,
+    },
 };
 
 /// How often a node outside a set looks for a new configuration, role or replica.
@@ -46,7 +48,7 @@ pub(crate) trait ChangeSet: Send + Sync {
 
 impl LiveSettings {
     /// Connects this member with its set, once.
-    pub fn share_settings(&self, set: Weak<dyn ChangeSet>) {
+    pub(crate) fn share_settings(&self, set: Weak<dyn ChangeSet>) {
         self.set.get_or_init(|| set);
     }
 
@@ -60,19 +62,19 @@ impl LiveSettings {
     }
 
     /// The flags of this node. Its derived limit yields to its read replicas.
-    pub fn flags(&self) -> Values {
+    pub(crate) fn flags(&self) -> Values {
         let (flags, room) = (self.flags.lock().clone(), self.log.replication.lowest_replica_limit());
         Values { derived_bytes: flags.derived_bytes.map(|own| own.min(room)), ..flags }
     }
 
     /// The flags of this node, with its own live changes.
-    pub fn own_limits(&self) -> Values {
+    pub(crate) fn own_limits(&self) -> Values {
         let held = self.held.lock().clone();
         held.or(self.flags.lock().clone())
     }
 
     /// Takes flags that were read again. A replica set follows them when all its members have them.
-    pub async fn change_flags(self: &Arc<Self>, next: Values) -> Result<()> {
+    pub(crate) async fn change_flags(self: &Arc<Self>, next: Values) -> Result<()> {
         let changed = {
             let mut flags = self.flags.lock();
             let changed = next.without(&flags);
@@ -83,13 +85,13 @@ impl LiveSettings {
     }
 
     /// The settings that the data has.
-    pub fn stored_settings(&self) -> Stored {
+    pub(crate) fn stored_settings(&self) -> Stored {
         self.config.cached_document().settings.clone()
     }
 
     /// # Errors
     /// The errors of a write.
-    pub fn store_settings(&self, change: impl FnOnce(&mut Stored)) -> Result<AckBarrier> {
+    pub(crate) fn store_settings(&self, change: impl FnOnce(&mut Stored)) -> Result<AckBarrier> {
         let ((), barrier) = self.config.change_document(|document| {
             change(&mut document.settings);
             Ok(())
@@ -98,7 +100,7 @@ impl LiveSettings {
     }
 
     /// The settings that apply to this node.
-    pub fn in_force(&self) -> Values {
+    pub(crate) fn in_force(&self) -> Values {
         let (mut stored, own) = (self.stored_settings(), self.flags());
         if !self.log.is_member() {
             stored.adopt(&own);
@@ -114,7 +116,7 @@ impl LiveSettings {
     ///
     /// # Errors
     /// `CacheFull`: they apply, but the policy evicts nothing. The errors of a write.
-    pub fn apply_settings(&self) -> Result<()> {
+    pub(crate) fn apply_settings(&self) -> Result<()> {
         let mut applied = self.applied.lock();
         let (engine, mut wanted) = (&self.storage.engine, self.in_force());
         if !self.log.is_member() {
@@ -184,7 +186,7 @@ impl LiveSettings {
     }
 
     /// Outside a set: stores the flags of this startup or promotion. After a failure, [`keep`](Self::keep) tries again.
-    pub async fn store_flags(self: &Arc<Self>) {
+    pub(crate) async fn store_flags(self: &Arc<Self>) {
         let live = self.clone();
         let end_promotion = run_blocking(move || match is_promoting(live.storage.read_note(PROMOTING)) {
             true => live.write_promoting(""),
@@ -208,7 +210,7 @@ impl LiveSettings {
     }
 
     /// Outside a set: follows the configuration of the primary, and the limits of the read replicas.
-    pub async fn keep(self: Arc<Self>) {
+    pub(crate) async fn keep(self: Arc<Self>) {
         let mut settled = None;
         loop {
             tokio::time::sleep(KEEP_EVERY).await;
@@ -220,12 +222,12 @@ impl LiveSettings {
     }
 
     /// The letters of `notify-keyspace-events`, now and after each change.
-    pub fn notifications(&self) -> watch::Receiver<String> {
+    pub(crate) fn notifications(&self) -> watch::Receiver<String> {
         self.notifications.subscribe()
     }
 
     /// Sets the letters of the flag, which apply unless the replica set has stored others.
-    pub fn start_notifications(&self, letters: &str) {
+    pub(crate) fn start_notifications(&self, letters: &str) {
         self.flags.lock().notifications = Some(letters.to_owned());
         self.applied.lock().notifications = Some(letters.to_owned());
         self.set_notifications(letters.to_owned());

@@ -6,15 +6,20 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{AckBarrier, Eviction, Level, Role, ScrubStats, Stats};
+use emberkeep_storage::{
+    AckBarrier, Eviction, Level, Stats,
+    internal::{Role, ScrubStats},
+};
 use tokio::time::{sleep, timeout};
 
 use super::HealthMonitor;
-use crate::node::{
-    NEARLY_FULL,
+use crate::{
     error::Code,
-    replication::Link,
-    report::{Check, Status, set_state::nearly_fills},
+    node::{
+        NEARLY_FULL,
+        replication::Link,
+        report::{Check, Status, set_state::nearly_fills},
+    },
 };
 
 /// A disk that completes no write for this long hangs.
@@ -27,7 +32,7 @@ fn hung_disk() -> String {
 
 /// The health of a node.
 #[derive(Clone, Debug)]
-pub struct Health {
+pub(crate) struct Health {
     /// The worst of the checks.
     pub status: Status,
     /// Each check: name, status, and a sentence.
@@ -36,7 +41,7 @@ pub struct Health {
 
 impl HealthMonitor {
     /// Runs all health checks.
-    pub fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> Health {
         let stats = self.storage.stats();
         let keeps_log = !self.storage.is_memory_only();
         let log = match &stats.halted {
@@ -98,7 +103,7 @@ impl HealthMonitor {
     }
 
     /// Notices a hung disk outside a replica set, whose members time their own writes. Never returns.
-    pub async fn watch_disk(self: Arc<Self>) {
+    pub(crate) async fn watch_disk(self: Arc<Self>) {
         loop {
             sleep(CHECK_DISK_EVERY).await;
             // Requests no sync that the fsync mode would not make.
@@ -115,7 +120,7 @@ impl HealthMonitor {
     }
 
     /// Bytes of the entries that the eviction policy never removes.
-    pub fn unevictable_bytes(&self, stats: &Stats) -> u64 {
+    pub(crate) fn unevictable_bytes(&self, stats: &Stats) -> u64 {
         match self.storage.eviction() {
             Eviction::NoEviction => stats.bytes.saturating_sub(stats.tombstone_bytes),
             _ => self.storage.engine.protected_bytes(),
@@ -135,7 +140,7 @@ impl HealthMonitor {
     }
 
     /// Whether this node can serve clients, and if not, why.
-    pub fn readiness(&self) -> Readiness {
+    pub(crate) fn readiness(&self) -> Readiness {
         let link = self.log.upstream().map(|upstream| upstream.link);
         let follows = !matches!(link, Some(Link::Copying(..) | Link::Refused(_) | Link::OtherData(_)))
             && !self.log.is_incomplete()
@@ -156,7 +161,7 @@ impl HealthMonitor {
 /// with a full disk, and a plain replica with an unreachable primary: reads still work. A member of a replica set is not ready
 /// if nothing has committed for longer than a failover takes, or if it is that far behind.
 #[derive(Clone, Debug)]
-pub struct Readiness {
+pub(crate) struct Readiness {
     /// The reason as a code. `None`: the node is ready.
     pub refusal: Option<Code>,
     /// Each check: name, whether it passes, and a sentence.

@@ -7,16 +7,16 @@ use std::time::Duration;
 use emberkeep_storage::UnixMillis;
 
 use super::HealthMonitor;
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
-    report::{Check, Status},
+    node::report::{Check, Status},
 };
 
 const NAME: &str = ".last-backup";
 
 impl HealthMonitor {
     /// Records why the last save of the dump file for backup scripts has failed, or that it has not.
-    pub fn report_dump(&self, failure: Option<String>) {
+    pub(crate) fn report_dump(&self, failure: Option<String>) {
         *self.dump_failure.lock() = failure;
     }
 
@@ -26,7 +26,7 @@ impl HealthMonitor {
     }
 
     /// The moment that the last complete backup holds.
-    pub fn last_backup(&self) -> Option<UnixMillis> {
+    pub(crate) fn last_backup(&self) -> Option<UnixMillis> {
         let read = || self.storage.read_note(NAME).ok()??.trim().parse().ok().map(UnixMillis);
         *self.last_backup.lock().get_or_insert_with(read)
     }
@@ -35,7 +35,7 @@ impl HealthMonitor {
     ///
     /// # Errors
     /// `Io`: it is known until the next restart only.
-    pub fn note_backup(&self, age: Duration) -> Result<()> {
+    pub(crate) fn note_backup(&self, age: Duration) -> Result<()> {
         let at = UnixMillis(self.storage.clock.wall().0.saturating_sub(age.as_millis() as u64));
         *self.last_backup.lock() = Some(Some(at));
         self.storage

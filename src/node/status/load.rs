@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::slot_of;
-use emberkeep_storage::{Cursor, Eviction, Key, Prediction};
+use emberkeep_client::internal::slot_of;
+use emberkeep_storage::{Cursor, Eviction, Key, internal::Prediction};
 
 use super::HealthMonitor;
 use crate::placement::autoscale::{Curve, Fill, Load};
@@ -47,7 +47,7 @@ impl LoadHistory {
 
 impl HealthMonitor {
     /// Measures this primary, about once a second. Blocks. `settled_slots` is `None` while keys move.
-    pub fn measure_load(
+    pub(crate) fn measure_load(
         &self,
         history: &mut LoadHistory,
         settled_slots: Option<usize>,

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Judges whether a node works.
-pub(crate) struct HealthMonitor {
+pub struct HealthMonitor {
     import_mode: Arc<ImportMode>,
     storage: Arc<Storage>,
     log: Arc<ReplicatedLog>,
@@ -35,7 +35,7 @@ pub(crate) struct HealthMonitor {
     topology: Arc<Topology>,
     access: Arc<Access>,
     live: Arc<LiveSettings>,
-    pub operations: Operations,
+    pub(crate) operations: Operations,
     watchdog: Watchdog,
     closing: AtomicBool,
     is_disk_hung: AtomicBool,
@@ -69,17 +69,17 @@ impl HealthMonitor {
     }
 
     /// Whether this node is shutting down, so that clients must continue on another node.
-    pub fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
     /// Sets the source of [`certificate_expiry`](Self::certificate_expiry), once.
-    pub fn on_certificate_expiry(&self, read: impl Fn() -> Option<u64> + Send + Sync + 'static) {
+    pub(crate) fn on_certificate_expiry(&self, read: impl Fn() -> Option<u64> + Send + Sync + 'static) {
         self.certificate_expiry.get_or_init(|| Box::new(read));
     }
 
     /// When the TLS certificate of this node expires, in seconds since 1970.
-    pub fn certificate_expiry(&self) -> Option<u64> {
+    pub(crate) fn certificate_expiry(&self) -> Option<u64> {
         self.certificate_expiry.get()?()
     }
 

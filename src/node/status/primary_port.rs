@@ -17,7 +17,7 @@ pub(super) struct PrimaryPortState {
 
 impl HealthMonitor {
     /// Records a client of the port, with the cause if it was not connected to the primary.
-    pub fn note_primary_port(&self, failure: Option<String>) {
+    pub(crate) fn note_primary_port(&self, failure: Option<String>) {
         let state = PrimaryPortState { failure: failure.clone(), noted_at: self.storage.monotonic() };
         let before = self.primary_port.lock().replace(state).and_then(|state| state.failure);
         if let Some(why) = failure.filter(|why| before.as_ref() != Some(why)) {

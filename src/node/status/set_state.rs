@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Eviction, Fsync, Role, ScrubStats, Stats};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{
+    Eviction, Fsync, Stats,
+    internal::{Role, ScrubStats},
+};
 
 use super::HealthMonitor;
 use crate::{
@@ -26,12 +29,12 @@ use crate::{
 
 impl HealthMonitor {
     /// As [`Memory::disk_room`]. Only the primary of a set knows it exactly. Waits for no disk.
-    pub fn disk_room(&self) -> Option<u64> {
+    pub(crate) fn disk_room(&self) -> Option<u64> {
         self.storage.engine.disk_room()
     }
 
     /// The state of this node's set.
-    pub fn set_state(&self) -> SetState {
+    pub(crate) fn set_state(&self) -> SetState {
         let stats = self.storage.stats();
         let mut state =
             if self.log.is_member() { self.state_of_member() } else { self.state_without_set(&stats) };
@@ -262,7 +265,7 @@ impl HealthMonitor {
         .to_owned()
     }
 
-    pub fn own_operations(&self) -> Vec<Operation> {
+    pub(crate) fn own_operations(&self) -> Vec<Operation> {
         self.operations.list().into_iter().map(|own| Operation { node: self.log.name(), ..own }).collect()
     }
 
@@ -272,7 +275,7 @@ impl HealthMonitor {
     }
 
     /// The operations of the whole cluster, also of sets that have no slots yet.
-    pub fn all_operations(&self) -> Vec<Operation> {
+    pub(crate) fn all_operations(&self) -> Vec<Operation> {
         let mut all = self.set_operations();
         all.extend(
             self.topology.survey.answers().range(Some(0)..).flat_map(|(_, state)| state.operations.clone()),

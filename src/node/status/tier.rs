@@ -1,6 +1,6 @@
 //! The state of the tier, for health and the verdict.
 
-use emberkeep_storage::TierStats;
+use emberkeep_storage::internal::TierStats;
 
 use super::HealthMonitor;
 use crate::node::report::{

@@ -6,7 +6,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -59,12 +59,12 @@ impl fmt::Display for Verdict {
 }
 
 impl HealthMonitor {
-    pub fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         self.verdict_with(&self.health())
     }
 
     /// The verdict, for a caller that has run the health checks.
-    pub fn verdict_with(&self, health: &Health) -> Verdict {
+    pub(crate) fn verdict_with(&self, health: &Health) -> Verdict {
         let SetState {
             mut reads,
             mut writes,
@@ -197,7 +197,7 @@ impl HealthMonitor {
     }
 
     /// Logs the first eviction, each warning of the verdict when it begins, and the end of the last one. Never returns.
-    pub async fn log_verdicts(self: Arc<Self>) {
+    pub(crate) async fn log_verdicts(self: Arc<Self>) {
         let (mut before, mut logged, mut has_evicted) = (Vec::new(), Vec::new(), false);
         loop {
             tokio::time::sleep(LOG_EVERY).await;

@@ -31,7 +31,7 @@ pub(in crate::node) struct Watchdog {
 
 impl HealthMonitor {
     /// Signals that the current thread is alive, for as long as this future is polled.
-    pub async fn feed_watchdog(&self) {
+    pub(crate) async fn feed_watchdog(&self) {
         let (name, missed) =
             (std::thread::current().name().unwrap_or_default().to_owned(), Arc::new(AtomicU32::new(0)));
         self.watchdog.threads.lock().push((name, Arc::downgrade(&missed)));
@@ -42,7 +42,7 @@ impl HealthMonitor {
     }
 
     /// Checks the serving threads, from another thread. Never returns.
-    pub async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
+    pub(crate) async fn run_watchdog(self: Arc<Self>, script_time: Duration) {
         self.allow_busy_threads(script_time);
         loop {
             sleep(CHECK_EVERY).await;
@@ -53,12 +53,12 @@ impl HealthMonitor {
     }
 
     /// Sets how long a thread may run a script without counting as stuck.
-    pub fn allow_busy_threads(&self, script_time: Duration) {
+    pub(crate) fn allow_busy_threads(&self, script_time: Duration) {
         self.watchdog.script_time.store(script_time.as_secs(), Ordering::Relaxed);
     }
 
     /// Says which thread is stuck, if one is.
-    pub fn stuck_thread(&self) -> Option<String> {
+    pub(crate) fn stuck_thread(&self) -> Option<String> {
         let busy_max = self.watchdog.script_time.load(Ordering::Relaxed).max(BUSY_MIN.as_secs());
         let is_stuck = |missed: Arc<AtomicU32>| {
             u64::from(missed.load(Ordering::Relaxed)) >= busy_max.saturating_add(MARGIN)

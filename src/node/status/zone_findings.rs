@@ -10,7 +10,7 @@ use crate::{
 
 impl HealthMonitor {
     /// The zones of all sets by their numbers. Empty for a set that has not answered.
-    pub fn zones_of_sets(&self) -> BTreeMap<u16, ZoneState> {
+    pub(crate) fn zones_of_sets(&self) -> BTreeMap<u16, ZoneState> {
         let (placement, own) = (self.topology.placement(), self.set_state().zones);
         let (answers, numbers) = (
             self.topology.survey.answers(),

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{Components, Fsync, Level, Settings, Stats, vfs::memory::MemoryVfs};
+use emberkeep_storage::{Components, Fsync, Level, Settings, Stats, internal::vfs::memory::MemoryVfs};
 
 use super::Storage;
-use crate::node::error::{Error, Result};
+use crate::error::{Error, Result};
 
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// A snapshot replaces the log when that is longer than the last snapshot, within these bounds.
@@ -35,16 +35,16 @@ pub(in crate::node) fn engine_parts(settings: Settings, components: Components) 
 
 impl Storage {
     /// Whether nothing of this node is on a disk.
-    pub fn is_memory_only(&self) -> bool {
+    pub(crate) fn is_memory_only(&self) -> bool {
         self.settings.fsync == Fsync::Off
     }
 
-    pub fn is_member_without_disk(&self) -> bool {
+    pub(crate) fn is_member_without_disk(&self) -> bool {
         self.is_memory_only() && self.engine.is_member()
     }
 
     /// `Storage::stats` for operators. A log or a snapshot in memory counts as none.
-    pub fn reported_stats(&self) -> Stats {
+    pub(crate) fn reported_stats(&self) -> Stats {
         let mut stats = self.stats();
         if self.is_member_without_disk() {
             (stats.written, stats.durable, stats.unsynced_bytes, stats.syncs, stats.log_bytes) =
@@ -55,7 +55,7 @@ impl Storage {
     }
 
     /// The level at which the engine lets others see a write. Without a disk, that of a member still means a quorum.
-    pub fn commit_level(&self) -> Level {
+    pub(crate) fn commit_level(&self) -> Level {
         self.engine.settings().fsync.level()
     }
 

@@ -8,13 +8,10 @@ mod values;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use emberkeep_storage::{Engine, Eviction, Settings, Stats, UnixMillis, clock::Clock, vfs::Vfs};
+use emberkeep_storage::{Clock, Engine, Eviction, Settings, Stats, UnixMillis, internal::vfs::Vfs};
 
 use self::policy::Policy;
-use crate::{
-    node::{blocking::run_blocking, error::Result, export::Exports},
-    sync::Mutex,
-};
+use crate::{error::Result, export::Exports, node::blocking::run_blocking, sync::Mutex};
 
 /// The data of one node.
 pub(crate) struct Storage {
@@ -50,32 +47,32 @@ impl Storage {
     }
 
     /// The file system of the data.
-    pub fn vfs(&self) -> Arc<dyn Vfs> {
+    pub(crate) fn vfs(&self) -> Arc<dyn Vfs> {
         self.vfs.clone()
     }
 
     /// Time since an instant of the monotonic clock.
-    pub fn uptime_since(&self, at: Duration) -> Duration {
+    pub(crate) fn uptime_since(&self, at: Duration) -> Duration {
         self.clock.monotonic().saturating_sub(at)
     }
 
     /// The monotonic clock.
-    pub fn monotonic(&self) -> Duration {
+    pub(crate) fn monotonic(&self) -> Duration {
         self.clock.monotonic()
     }
 
     /// The settings at startup.
-    pub fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }
 
     /// The eviction policy in force.
-    pub fn eviction(&self) -> Eviction {
+    pub(crate) fn eviction(&self) -> Eviction {
         self.engine.eviction()
     }
 
     /// The eviction policy in force, with its scope.
-    pub fn policy(&self) -> Policy {
+    pub(crate) fn policy(&self) -> Policy {
         Policy::of(&self.engine)
     }
 
@@ -86,17 +83,17 @@ impl Storage {
     }
 
     /// The time of the system clock, which all instants in requests and replies use.
-    pub fn now(&self) -> UnixMillis {
+    pub(crate) fn now(&self) -> UnixMillis {
         self.engine.moment().now()
     }
 
     /// The system clock itself. [`now`](Self::now) may be a millisecond behind it.
-    pub fn wall_clock(&self) -> UnixMillis {
+    pub(crate) fn wall_clock(&self) -> UnixMillis {
         self.clock.wall()
     }
 
     /// Counters of the engine.
-    pub fn stats(&self) -> Stats {
+    pub(crate) fn stats(&self) -> Stats {
         let (mut stats, moment) = (self.engine.stats(), self.engine.moment());
         for at in [&mut stats.last_checkpoint_at, &mut stats.scrub.finished_at].into_iter().flatten() {
             *at = moment.to_system(*at);
@@ -105,7 +102,7 @@ impl Storage {
     }
 
     /// Where the data and the exports are; without a log, only the exports.
-    pub fn data_dir(&self) -> &Path {
+    pub(crate) fn data_dir(&self) -> &Path {
         self.exports.data_dir()
     }
 }

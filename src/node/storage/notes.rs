@@ -2,10 +2,10 @@
 
 use std::io::{self, Write as _};
 
-use emberkeep_storage::vfs::{OpenMode, Vfs, read_exact_at};
+use emberkeep_storage::internal::vfs::{OpenMode, Vfs, read_exact_at};
 
 use super::Storage;
-use crate::node::export::{Exports, NewFile};
+use crate::export::{Exports, NewFile};
 
 /// Enough for the users of the longest ACL file.
 const LEN_MAX: u64 = 128 << 20;
@@ -25,12 +25,12 @@ pub(in crate::node) fn read_note(vfs: &dyn Vfs, exports: &Exports, name: &str) -
 
 impl Storage {
     /// Reads a note. `None` if it was never written. Blocks.
-    pub fn read_note(&self, name: &str) -> io::Result<Option<String>> {
+    pub(crate) fn read_note(&self, name: &str) -> io::Result<Option<String>> {
         read_note(&*self.vfs, &self.exports, name)
     }
 
     /// Replaces a note atomically. Blocks.
-    pub fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
+    pub(crate) fn write_note(&self, name: &str, text: &str) -> io::Result<()> {
         let _turn = self.writing_note.lock();
         let mut file = NewFile::create(&*self.vfs, &self.exports.dir(), name, format!("{name}.tmp"))?;
         file.write_all(text.as_bytes())?;

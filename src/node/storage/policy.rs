@@ -1,9 +1,9 @@
 //! The names of eviction policies: our own, and those of Redis.
 
-use emberkeep_storage::{Engine, Eviction, Scope};
+use emberkeep_storage::{Engine, Eviction, internal::Scope};
 
 use crate::{
-    node::error::{Error, Result},
+    error::{Error, Result},
     sync::Mutex,
 };
 
@@ -30,7 +30,7 @@ impl Policy {
     ///
     /// # Errors
     /// `InvalidArgument`, with the names that exist.
-    pub fn parse(text: &str) -> Result<Policy> {
+    pub(crate) fn parse(text: &str) -> Result<Policy> {
         let own = Eviction::ALL
             .map(|eviction| (policy_name(eviction), Policy { eviction, scope: Scope::Standard }));
         let known = || own.iter().chain(&OF_REDIS);
@@ -44,13 +44,13 @@ impl Policy {
     }
 
     /// The name that selects this policy.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         let of_redis = OF_REDIS.iter().find(|(_, policy)| *policy == self);
         of_redis.map_or(policy_name(self.eviction), |(name, _)| name)
     }
 
     /// The nearest policy of Redis that evicts at least the same keys. Clients read it to learn whether their keys are safe.
-    pub fn redis_name(self) -> &'static str {
+    pub(crate) fn redis_name(self) -> &'static str {
         match (self.scope, self.eviction) {
             (Scope::All | Scope::Volatile, _) | (_, Eviction::NoEviction) => self.name(),
             (_, Eviction::S3Fifo | Eviction::Lfu | Eviction::WTinyLfu) => "allkeys-lfu",
@@ -62,7 +62,7 @@ impl Policy {
     }
 
     /// The name of the policy's scope.
-    pub fn scope_name(self) -> &'static str {
+    pub(crate) fn scope_name(self) -> &'static str {
         match self.scope {
             Scope::Standard => "standard",
             Scope::All => "all",
@@ -71,12 +71,12 @@ impl Policy {
     }
 
     /// Whether the policy never evicts.
-    pub fn keeps_all(self) -> bool {
+    pub(crate) fn keeps_all(self) -> bool {
         self.eviction == Eviction::NoEviction
     }
 
     /// Ranks the policy. A higher rank evicts only a subset of the kinds of entries that a lower rank evicts.
-    pub fn caution(self) -> u8 {
+    pub(crate) fn caution(self) -> u8 {
         match (self.eviction, self.scope) {
             (Eviction::NoEviction, _) => 3,
             (_, Scope::Volatile) => 2,

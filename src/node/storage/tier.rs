@@ -1,23 +1,23 @@
 //! The figures of the tier.
 
-use emberkeep_storage::{Stats, TierStats};
+use emberkeep_storage::{Stats, internal::TierStats};
 
 use super::Storage;
 
 impl Storage {
     /// `None` without a tier.
-    pub fn tier_stats(&self) -> Option<TierStats> {
+    pub(crate) fn tier_stats(&self) -> Option<TierStats> {
         self.engine.tier_stats()
     }
 
     /// The bytes of the entries that are in memory.
-    pub fn resident_bytes(&self, stats: &Stats) -> u64 {
+    pub(crate) fn resident_bytes(&self, stats: &Stats) -> u64 {
         self.tier_stats()
             .map_or(stats.bytes.saturating_sub(stats.tombstone_bytes), |tier| tier.resident_bytes)
     }
 
     /// The figures of the tier by their names in `INFO` and `/v1/stats`.
-    pub fn tier_figures(&self) -> Option<[(&'static str, u64); 10]> {
+    pub(crate) fn tier_figures(&self) -> Option<[(&'static str, u64); 10]> {
         let tier = self.tier_stats()?;
         let times = &tier.read_times;
         // Above the last bucket, that bucket's bound is the best estimate.

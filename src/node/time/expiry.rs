@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use emberkeep_storage::{Expiry as EngineExpiry, UnixMillis, limits::DEADLINE_MAX};
+use emberkeep_storage::{Expiry as EngineExpiry, UnixMillis, internal::limits::DEADLINE_MAX};
 
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 const NO_DEADLINE: &str = "expires_at must be a future instant in milliseconds since 1970";
 

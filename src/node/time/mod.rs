@@ -1,5 +1,4 @@
-//! Lifetimes and dates as text, and the differences between clocks.
+//! Lifetimes as text, and the differences between clocks.
 
-pub mod date;
-pub mod expiry;
+pub(crate) mod expiry;
 pub(crate) mod skew;

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::{AckBarrier, Lsn};
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,7 @@ use super::{
     throttle::Throttle,
 };
 use crate::{
+    error::{Code, Error, Result},
     name,
     node::{
         configuration::{
@@ -34,7 +35,6 @@ use crate::{
             key_rules::KeyRules,
             users::Users,
         },
-        error::{Code, Error, Result},
         replication::Advertised,
         report::{Check, Status},
     },
@@ -65,7 +65,7 @@ pub(crate) const NOT_IN_COPY: &str = "this key belongs to another replica set, o
 
 /// The state of the cluster that every request needs.
 #[derive(Debug, Default)]
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     /// The placement, and the configuration that it was read from.
     placement: RwLock<(Lsn, Option<Arc<Placement>>)>,
     /// The set has to join a cluster. Until then it serves no key.
@@ -115,7 +115,7 @@ impl Drop for Receiving<'_> {
 
 /// The decisions of the first set, which apply to all sets of a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClusterMetadata {
+pub(crate) struct ClusterMetadata {
     /// The slots of each set. The map's epoch applies to all these fields.
     pub map: Map,
     /// The keys of clients.
@@ -160,7 +160,7 @@ impl ClusterMetadata {
 
 impl Topology {
     /// The place of the set in its cluster.
-    pub fn placement(&self) -> Option<Arc<Placement>> {
+    pub(crate) fn placement(&self) -> Option<Arc<Placement>> {
         let at = self.storage.engine.config_lsn();
         let known = self.cluster.placement.read();
         if known.0 == at {
@@ -197,7 +197,7 @@ impl Topology {
     }
 
     /// Serves no key until the set is in a cluster.
-    pub fn await_cluster(&self) {
+    pub(crate) fn await_cluster(&self) {
         self.cluster.is_awaited.store(true, Ordering::Relaxed);
         *self.cluster.placement.write() = (Lsn(u64::MAX), None);
     }
@@ -206,7 +206,7 @@ impl Topology {
     /// clients are served.
     ///
     /// Frozen slots stay frozen: the live cluster may have completed their move, and this copy may be attached later.
-    pub fn detach(&self, why: &str, at: Option<Advertised>) {
+    pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) {
         let remedy = match why {
             SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and add it with `cluster add`".to_owned(),
             _ if is_replaced(why) => "Stop it and the rest of its old set. To go back to them and give up the writes of their successor, see recovery.md".to_owned(),
@@ -224,13 +224,13 @@ impl Topology {
     }
 
     /// Whether this node is a copy that stays away from other nodes.
-    pub fn is_detached(&self) -> bool {
+    pub(crate) fn is_detached(&self) -> bool {
         self.cluster.detached.get().is_some()
     }
 
     /// # Errors
     /// `NoMember` on a detached copy. `what` says what is refused.
-    pub fn refuse_detached(&self, what: &str) -> Result<()> {
+    pub(crate) fn refuse_detached(&self, what: &str) -> Result<()> {
         match self.is_detached() {
             true => Err(Error::new(
                 Code::NoMember,
@@ -244,7 +244,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub fn set_fenced(&self, is_fenced: bool) -> Result<AckBarrier> {
+    pub(crate) fn set_fenced(&self, is_fenced: bool) -> Result<AckBarrier> {
         let ((), barrier) = self.config.change_document(|document| {
             let is_lifted = std::mem::replace(&mut document.is_fenced, is_fenced) && !is_fenced;
             // Publishes what changed behind the fence, such as `is_protected`.
@@ -258,30 +258,30 @@ impl Topology {
 
     /// Fences this node alone: its map may be stale, and it may be unable to write the fence of its set. A copy calls this before
     /// clients are served.
-    pub fn distrust_map(&self) {
+    pub(crate) fn distrust_map(&self) {
         self.cluster.distrusts_map.store(true, Ordering::SeqCst);
     }
 
     /// Whether [`distrust_map`](Self::distrust_map) is in effect.
-    pub fn distrusts_map(&self) -> bool {
+    pub(crate) fn distrusts_map(&self) -> bool {
         self.cluster.distrusts_map.load(Ordering::SeqCst)
     }
 
     /// Ends the distrust, because the log now has either a current map or the fence.
-    pub fn trust_map(&self) {
+    pub(crate) fn trust_map(&self) {
         // Reads that fence, so that no request passes between the two.
         self.placement();
         self.cluster.distrusts_map.store(false, Ordering::SeqCst);
     }
 
     /// Whether the set is fenced, as of the last call of [`placement`](Self::placement).
-    pub fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         self.distrusts_map() || self.cluster.is_fenced.load(Ordering::Relaxed)
     }
 
     /// # Errors
     /// As [`refuse_if_fenced`].
-    pub fn refuse_fenced(&self) -> Result<()> {
+    pub(crate) fn refuse_fenced(&self) -> Result<()> {
         refuse_if_fenced(self.is_refused())
     }
 
@@ -291,21 +291,21 @@ impl Topology {
     }
 
     /// Records that a copy of a set was refused. `/health` warns for a while. Returns false if it warns already.
-    pub fn note_conflict(&self, why: &str) -> bool {
+    pub(crate) fn note_conflict(&self, why: &str) -> bool {
         let is_new = self.conflict().is_none();
         *self.cluster.conflict.write() = Some((self.storage.monotonic(), why.to_owned()));
         is_new
     }
 
     /// Records whether this set is too small for its share. Returns false if that was known.
-    pub fn note_shortage(&self, why: Option<&str>) -> bool {
+    pub(crate) fn note_shortage(&self, why: Option<&str>) -> bool {
         let is_new = self.shortage().is_none();
         self.set_shortage(None, why.map(str::to_owned));
         is_new
     }
 
     /// Records whether another set is too small for its share.
-    pub fn hear_shortage(&self, set: u16, why: Option<String>) {
+    pub(crate) fn hear_shortage(&self, set: u16, why: Option<String>) {
         self.set_shortage(Some(set), why);
     }
 
@@ -316,7 +316,7 @@ impl Topology {
     }
 
     /// Why a set of the cluster is too small for its share, as far as this node knows.
-    pub fn shortage(&self) -> Option<String> {
+    pub(crate) fn shortage(&self) -> Option<String> {
         let shortages = self.cluster.shortages.read();
         shortages
             .values()
@@ -325,7 +325,7 @@ impl Topology {
     }
 
     /// Whether this set, or on the first one the set with that number, is too small for its share.
-    pub fn has_shortage(&self, set: Option<u16>) -> bool {
+    pub(crate) fn has_shortage(&self, set: Option<u16>) -> bool {
         let shortages = self.cluster.shortages.read();
         shortages.get(&set).is_some_and(|(at, _)| self.storage.uptime_since(*at) < SHORTAGE_FOR)
     }
@@ -337,12 +337,12 @@ impl Topology {
     }
 
     /// The LSN of the configuration.
-    pub fn placement_lsn(&self) -> Lsn {
+    pub(crate) fn placement_lsn(&self) -> Lsn {
         self.storage.engine.config_lsn()
     }
 
     /// The set that serves a slot.
-    pub fn owner<'p>(&self, placement: &'p Placement, slot: u16) -> Owner<'p> {
+    pub(crate) fn owner<'p>(&self, placement: &'p Placement, slot: u16) -> Owner<'p> {
         match placement.owner(slot) {
             _ if self.is_fenced() => Owner::Undecided,
             Owner::Other(..)
@@ -355,27 +355,27 @@ impl Topology {
     }
 
     /// Marks the slots of a move to this set as frozen, until the returned value is dropped.
-    pub fn receives(&self) -> Receiving<'_> {
+    pub(crate) fn receives(&self) -> Receiving<'_> {
         self.cluster.is_receiving.store(true, Ordering::Relaxed);
         Receiving(self)
     }
 
     /// The throttle that every client write passes first.
-    pub fn throttle(&self) -> &Throttle {
+    pub(crate) fn throttle(&self) -> &Throttle {
         &self.throttle
     }
 
     /// Asks for the moves of this set to be cancelled, because moving keys would survive a flush.
-    pub fn wish_to_flush(&self) {
+    pub(crate) fn wish_to_flush(&self) {
         self.cluster.wishes_to_flush.store(true, Ordering::Relaxed);
     }
 
-    pub fn take_wish_to_flush(&self) -> bool {
+    pub(crate) fn take_wish_to_flush(&self) -> bool {
         self.cluster.wishes_to_flush.swap(false, Ordering::Relaxed)
     }
 
     /// Waits while no set serves a slot.
-    pub async fn wait_for_owner(&self, slot: u16) -> Result<Option<Arc<Placement>>> {
+    pub(crate) async fn wait_for_owner(&self, slot: u16) -> Result<Option<Arc<Placement>>> {
         let deadline = self.storage.monotonic() + UNDECIDED_MAX;
         loop {
             let placement = self.placement();
@@ -398,13 +398,13 @@ impl Topology {
     }
 
     /// Chooses the node of another set to ask: its primary, if that was reachable the last time.
-    pub fn way_to(&self, nodes: &[Advertised]) -> Option<Advertised> {
+    pub(crate) fn way_to(&self, nodes: &[Advertised]) -> Option<Advertised> {
         nodes.iter().min_by_key(|node| self.is_avoided(node)).cloned()
     }
 
     /// Waits until another node replaces `primary` in its set. Never returns for a follower. `or_silent`: also
     /// until no node of that set answers.
-    pub async fn until_replaced_in_set(&self, primary: &Address, or_silent: bool) {
+    pub(crate) async fn until_replaced_in_set(&self, primary: &Address, or_silent: bool) {
         let number = self.placement().and_then(|placement| {
             let is_led = |set: &Set| set.nodes.first().is_some_and(|first| first.http == *primary);
             placement.map.sets.iter().find(|(_, set)| is_led(set)).map(|(number, _)| *number)
@@ -423,14 +423,14 @@ impl Topology {
     }
 
     /// Whether a node of another set has not answered lately.
-    pub fn is_avoided(&self, node: &Advertised) -> bool {
+    pub(crate) fn is_avoided(&self, node: &Advertised) -> bool {
         let unreachable = self.cluster.unreachable.read();
         let since = unreachable.get(&node.http);
         since.is_some_and(|since| self.storage.monotonic().saturating_sub(*since) < AVOIDED_FOR)
     }
 
     /// The other sets of which no node answers.
-    pub fn silent_sets(&self) -> Vec<u16> {
+    pub(crate) fn silent_sets(&self) -> Vec<u16> {
         let Some(placement) = self.placement() else { return vec![] };
         let is_silent = |node: &Advertised| self.is_avoided(node);
         let others = placement.map.sets.iter().filter(|(number, _)| **number != placement.own);
@@ -484,7 +484,7 @@ impl Topology {
     }
 
     /// Records that a node of another set could not be reached.
-    pub fn avoid(&self, node: &Address) {
+    pub(crate) fn avoid(&self, node: &Address) {
         let mut unreachable = self.cluster.unreachable.write();
         unreachable.insert(node.clone(), self.storage.monotonic());
     }
@@ -493,7 +493,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of `change`, and of a write.
-    pub fn change_placement<T>(
+    pub(crate) fn change_placement<T>(
         &self,
         change: impl FnOnce(&mut Option<Placement>) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
@@ -513,7 +513,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a read; `Unsupported`.
-    pub async fn common(&self) -> Result<Option<ClusterMetadata>> {
+    pub(crate) async fn common(&self) -> Result<Option<ClusterMetadata>> {
         let config = self.storage.engine.committed_config().await.map_err(Error::from_engine)?;
         Ok(ClusterMetadata::of(Document::parse(&config.bytes)?))
     }
@@ -522,7 +522,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub fn learn(&self, common: ClusterMetadata, own: Option<u16>) -> Result<AckBarrier> {
+    pub(crate) fn learn(&self, common: ClusterMetadata, own: Option<u16>) -> Result<AckBarrier> {
         let ((), barrier) = self.config.change_document(|document| {
             let is_new = match (&mut document.placement, own) {
                 (Some(placement), _) => {
@@ -558,7 +558,7 @@ impl Topology {
     }
 
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
-    pub fn term_base(&self) -> u64 {
+    pub(crate) fn term_base(&self) -> u64 {
         self.config.document().map_or(0, |document| document.term_base)
     }
 
@@ -566,7 +566,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub fn raise_term_base(&self, base: u64) -> Result<AckBarrier> {
+    pub(crate) fn raise_term_base(&self, base: u64) -> Result<AckBarrier> {
         let ((), barrier) = self.config.change_document(|document| {
             document.term_base = document.term_base.max(base);
             Ok(())
@@ -575,7 +575,7 @@ impl Topology {
     }
 
     /// Why this node has no primary to forward a request to.
-    pub fn no_primary(&self) -> Error {
+    pub(crate) fn no_primary(&self) -> Error {
         let what = match (&self.log.set_view().trouble, self.placement()) {
             (Some(trouble), Some(placement)) => format!("in replica set {}: {}", placement.own, trouble.why),
             (Some(trouble), None) => trouble.why.clone(),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -84,7 +84,7 @@ impl Greeting {
 pub(crate) struct Callers(Mutex<BTreeMap<String, (Address, Instant)>>);
 
 impl Callers {
-    pub fn note(&self, caller: Address) {
+    pub(crate) fn note(&self, caller: Address) {
         let mut callers = self.0.lock();
         callers.insert(caller.to_string(), (caller, Instant::now()));
         if callers.len() > CALLERS_MAX
@@ -94,7 +94,7 @@ impl Callers {
         }
     }
 
-    pub fn recent(&self) -> Vec<Address> {
+    pub(crate) fn recent(&self) -> Vec<Address> {
         let mut callers = self.0.lock();
         callers.retain(|_, (_, at)| at.elapsed() < ASKED_WITHIN);
         callers.values().map(|(caller, _)| caller.clone()).collect()

@@ -1,9 +1,9 @@
 //! The place of this node among others: its role, its replica set and its cluster.
 
-pub mod cluster;
+pub(crate) mod cluster;
 pub(crate) mod greeting;
 pub(crate) mod recovery;
-pub mod role;
+pub(crate) mod role;
 mod sizing;
 mod survey;
 pub(crate) mod takeover;
@@ -77,7 +77,7 @@ impl Topology {
     }
 
     /// How this node describes itself to nodes that want to form a replica set with it.
-    pub fn greeting(&self) -> &Greeting {
+    pub(crate) fn greeting(&self) -> &Greeting {
         &self.greeting
     }
 }

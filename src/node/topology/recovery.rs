@@ -14,17 +14,15 @@ mod tail;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::proposal::Proposed;
 pub(crate) use self::{plan::RecoveryPlan, proposal::Proposal, tail::Tail};
 use super::{Topology, cluster::ClusterMetadata, role::Member};
 use crate::{
-    node::{
-        configuration::document::{Document, StoredZones},
-        error::Result,
-    },
+    error::Result,
+    node::configuration::document::{Document, StoredZones},
     placement::{Placement, Slots, zone_policy::ZonePolicy},
 };
 
@@ -84,17 +82,17 @@ pub(crate) struct Survivor {
 
 impl Survivor {
     /// The last frame that this member would found a set with.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.tail_lsn.unwrap_or(self.lsn)
     }
 
     /// The term base of this member's set, which each recovery raises.
-    pub fn base(&self) -> u64 {
+    pub(crate) fn base(&self) -> u64 {
         self.members.values().map(|member| member.base).max().unwrap_or_default()
     }
 
     /// The addresses of all nodes that this member knows.
-    pub fn named(&self) -> Vec<Address> {
+    pub(crate) fn named(&self) -> Vec<Address> {
         let listed =
             self.common.iter().flat_map(|common| common.map.sets.values()).flat_map(|set| &set.nodes);
         let members = self.members.values().filter_map(|member| member.http.parse().ok());
@@ -107,24 +105,24 @@ impl Topology {
     ///
     /// # Errors
     /// As [`RecoveryPlan::load`].
-    pub fn load_recovery_plan(&self) -> Result<()> {
+    pub(crate) fn load_recovery_plan(&self) -> Result<()> {
         if let Some(plan) = RecoveryPlan::load(&*self.storage.vfs, self.storage.data_dir())? {
             self.zones.recovery.get_or_init(|| plan);
         }
         Ok(())
     }
 
-    pub fn recovery_plan(&self) -> Option<&RecoveryPlan> {
+    pub(crate) fn recovery_plan(&self) -> Option<&RecoveryPlan> {
         self.zones.recovery.get()
     }
 
     /// The plan that gave this member its id, until the log has its map and its policy.
-    pub fn pending_recovery(&self, id: u64) -> Option<&RecoveryPlan> {
+    pub(crate) fn pending_recovery(&self, id: u64) -> Option<&RecoveryPlan> {
         self.recovery_plan().filter(|plan| plan.is_pending(id, &self.stored_zones().policy))
     }
 
     /// Describes the configuration of the member with this id, as it is after its tail, or after step 3 if that is due.
-    pub fn surviving_config(&self, id: u64, tail: &Tail) -> Result<Survivor> {
+    pub(crate) fn surviving_config(&self, id: u64, tail: &Tail) -> Result<Survivor> {
         let committed = self.config.document()?;
         // Step 3 may run meanwhile. An answer with the old cluster would tell the other survivors that the recovery is undone.
         if let Some(plan) = self.recovery_plan().filter(|plan| plan.is_pending(id, &committed.zones.policy)) {
@@ -148,7 +146,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub fn finish_recovery(&self, id: u64) -> Result<()> {
+    pub(crate) fn finish_recovery(&self, id: u64) -> Result<()> {
         let Some(plan) = self.pending_recovery(id) else { return Ok(()) };
         let ((), barrier) = self.config.change_document(|document| {
             let members = plan.set.members.keys().filter_map(|id| Some((*id, plan.policy.primary.clone()?)));

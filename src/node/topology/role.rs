@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
-use emberkeep_storage::{
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::{
     Position, ROLE_FILE, Role,
     vfs::{OpenMode, Vfs, read_exact_at},
 };
@@ -26,14 +26,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::sources::StoredSources;
 use super::Topology;
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
     export::NewFile,
-    replication::{Link, Order, Upstream, show_id},
+    node::replication::{Link, Order, Upstream, show_id},
 };
 
 /// Why two nodes do not form a replica set.
-pub const TWO_ARE_NO_SET: &str = "a replica set needs at least three nodes: with two, the failure of one would stop the other; start the \
+pub(crate) const TWO_ARE_NO_SET: &str = "a replica set needs at least three nodes: with two, the failure of one would stop the other; start the \
                                   second one with --replica-of the first";
 
 /// The maximum number of replicas that a primary asks after a restart.
@@ -211,7 +211,7 @@ fn save(decision: &Decision, sources: &StoredSources, vfs: &dyn Vfs, data_dir: &
 }
 
 /// Whether two addresses are the same, also if one has a host name and the other an IP address.
-pub fn is_same(a: &Address, b: &Address) -> bool {
+pub(crate) fn is_same(a: &Address, b: &Address) -> bool {
     let resolved = |address: &Address| {
         (address.host(), address.port()).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>()
     };
@@ -234,7 +234,7 @@ pub(crate) enum Claim {
 
 impl Topology {
     /// Stores the primary in the file `ROLE`, and follows it from now on.
-    pub fn follow(&self, primary: Address) -> Result<()> {
+    pub(crate) fn follow(&self, primary: Address) -> Result<()> {
         let _turn =
             self.promotion.try_lock().map_err(|_| Error::invalid("this node is changing its role: retry"))?;
         self.follow_in_turn(primary)
@@ -255,7 +255,7 @@ impl Topology {
     }
 
     /// As [`follow`](Self::follow), unless this node is being promoted.
-    pub fn follow_another(&self, primary: Address) -> Result<()> {
+    pub(crate) fn follow_another(&self, primary: Address) -> Result<()> {
         match self.promotion.try_lock() {
             Ok(_turn) => self.follow_in_turn(primary),
             Err(_) => Ok(()),
@@ -301,7 +301,7 @@ impl Topology {
     ///
     /// # Errors
     /// `Io`.
-    pub fn remember_replica(&self, replica: &Address) -> Result<()> {
+    pub(crate) fn remember_replica(&self, replica: &Address) -> Result<()> {
         let _turn = self.deciding.lock();
         let mut decision = self.decision()?;
         // In a replica set the members elect the primary.
@@ -340,7 +340,7 @@ impl Topology {
     ///
     /// # Errors
     /// `Io`.
-    pub fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
+    pub(crate) fn remember_addresses(&self, current: &BTreeMap<u64, Member>) -> Result<()> {
         let _turn = self.deciding.lock();
         let before = self.decision()?;
         let mut decision = before.clone();
@@ -357,7 +357,7 @@ impl Topology {
     ///
     /// # Errors
     /// `Io`.
-    pub fn was_promoted(&self) -> Result<bool> {
+    pub(crate) fn was_promoted(&self) -> Result<bool> {
         Ok(self.decision()?.left.is_some())
     }
 
@@ -367,7 +367,7 @@ impl Topology {
     }
 
     /// Records that another server takes writes for the same data. `/health` warns for a while.
-    pub fn note_rival(&self, why: &str) {
+    pub(crate) fn note_rival(&self, why: &str) {
         self.log.replication.rival.note(self.storage.monotonic(), why);
     }
 
@@ -388,7 +388,7 @@ impl Topology {
     ///
     /// # Errors
     /// `Io`.
-    pub fn old_primary_knows(&self) -> Result<()> {
+    pub(crate) fn old_primary_knows(&self) -> Result<()> {
         let _turn = self.deciding.lock();
         let decision = self.decision()?;
         // Otherwise this node has handed over its role meanwhile.
@@ -399,7 +399,7 @@ impl Topology {
     }
 
     /// Stops taking writes and follows `successor`.
-    pub fn hand_over(&self, successor: Address) -> Result<Position> {
+    pub(crate) fn hand_over(&self, successor: Address) -> Result<Position> {
         self.refuse_fixed_role()?;
         // Otherwise two replicas could both find this node to be the primary, and both would be promoted.
         let _only_one = self.handing_over.lock();
@@ -427,7 +427,7 @@ impl Topology {
     }
 
     /// Another node was promoted in `term` of this data set.
-    pub fn succeeded_by(&self, successor: Address, data_set: &str, term: u64) -> Result<()> {
+    pub(crate) fn succeeded_by(&self, successor: Address, data_set: &str, term: u64) -> Result<()> {
         let own = self.storage.engine.data_set().map_err(Error::from_engine)?;
         if show_id(own.id) != data_set {
             return Err(Error::invalid(
@@ -475,7 +475,7 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::sim::disk::SimDisk;
+    use emberkeep_storage::internal::sim::disk::SimDisk;
 
     use super::*;
     use crate::node::{
@@ -500,7 +500,7 @@ mod tests {
     #[test]
     fn the_old_primary_is_notified_after_each_restart_until_it_confirms() {
         let disk = SimDisk::new();
-        let order_after_start = || Node::simulated_on(&disk).replication().orders().borrow().clone();
+        let order_after_start = || Node::simulated_on(&disk).log().replication().orders().borrow().clone();
         assert_eq!(order_after_start(), Order::Lead(None));
         let left: Address = "a:1".parse().unwrap();
         let node = Node::simulated_on(&disk);
@@ -515,7 +515,7 @@ mod tests {
         let replica = Decision { follows: Some("b:1".parse().unwrap()), ..Decision::default() };
         node.topology().decide(replica.clone()).unwrap();
         node.topology().old_primary_knows().unwrap();
-        assert_eq!(Decision::load(&disk, node.data_dir()).unwrap(), replica);
+        assert_eq!(Decision::load(&disk, node.storage().data_dir()).unwrap(), replica);
     }
 
     /// The role was written after the promotion: without it, a restart made a replica of the only primary.
@@ -523,34 +523,40 @@ mod tests {
     async fn a_node_becomes_a_primary_only_after_its_role_is_stored() {
         let disk = SimDisk::new();
         let node = Arc::new(Node::simulated_on(&disk));
-        node.hand_over("a:1".parse().unwrap()).unwrap();
+        node.topology().hand_over("a:1".parse().unwrap()).unwrap();
         let promote = || async {
             let answer = async {
                 let is_asked = |order: &Order| matches!(order, Order::TakeOver(_));
-                node.replication().orders().wait_for(is_asked).await.unwrap();
-                node.replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
+                node.log().replication().orders().wait_for(is_asked).await.unwrap();
+                node.log().replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
             };
             tokio::join!(node.promote(false), answer).0
         };
         disk.set_read_only(true);
         assert_eq!(promote().await.unwrap_err().code(), Code::Io);
-        assert_eq!(node.role(), Role::Replica);
-        assert_eq!(node.upstream().unwrap().primary, "a:1".parse().unwrap(), "it still follows");
+        assert_eq!(node.log().role(), Role::Replica);
+        assert_eq!(node.log().upstream().unwrap().primary, "a:1".parse().unwrap(), "it still follows");
         disk.set_read_only(false);
         promote().await.unwrap();
-        assert_eq!(Decision::load(&disk, node.data_dir()).unwrap().primary(None), None);
+        assert_eq!(Decision::load(&disk, node.storage().data_dir()).unwrap().primary(None), None);
     }
 
     /// Regression: the node answered OK, and its role then did not match the file.
     #[tokio::test]
     async fn a_replica_keeps_its_primary_while_it_is_promoted() {
         let node = Arc::new(Node::simulated_on(&SimDisk::new()));
-        node.hand_over("a:1".parse().unwrap()).unwrap();
+        node.topology().hand_over("a:1".parse().unwrap()).unwrap();
         let follow = async {
             let is_asked = |order: &Order| matches!(order, Order::TakeOver(_));
-            node.replication().orders().wait_for(is_asked).await.unwrap();
-            assert!(node.follow("b:1".parse().unwrap()).unwrap_err().detail().contains("changing its role"));
-            node.replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
+            node.log().replication().orders().wait_for(is_asked).await.unwrap();
+            assert!(
+                node.topology()
+                    .follow("b:1".parse().unwrap())
+                    .unwrap_err()
+                    .detail()
+                    .contains("changing its role")
+            );
+            node.log().replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
         };
         tokio::join!(node.promote(false), follow).0.unwrap();
         assert_eq!(node.topology().decision().unwrap().primary(None), None);
@@ -559,11 +565,12 @@ mod tests {
     #[tokio::test]
     async fn a_replica_that_is_about_to_restart_keeps_its_role_and_its_primary() {
         let node = Arc::new(Node::simulated_on(&SimDisk::new()));
-        node.hand_over("a:1".parse().unwrap()).unwrap();
+        node.topology().hand_over("a:1".parse().unwrap()).unwrap();
         node.topology().request_restart();
-        for refusal in
-            [node.follow("b:1".parse().unwrap()).unwrap_err(), node.promote(false).await.unwrap_err()]
-        {
+        for refusal in [
+            node.topology().follow("b:1".parse().unwrap()).unwrap_err(),
+            node.promote(false).await.unwrap_err(),
+        ] {
             assert!(refusal.detail().contains("about to restart"), "{refusal}");
         }
     }

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use emberkeep_storage::{Eviction, MEMORY_FACTORS};
+use emberkeep_storage::{Eviction, internal::MEMORY_FACTORS};
 
 use super::Topology;
 use crate::{
-    node::{
-        configuration::document::refuse_if_fenced,
-        error::{Error, Result},
-        report::sizing::Sizing,
-    },
+    error::{Error, Result},
+    node::{configuration::document::refuse_if_fenced, report::sizing::Sizing},
     placement::{
         FIRST, Map,
         autoscale::{Scaling, Step},
@@ -21,12 +18,12 @@ use crate::{
 const FRESH_FOR: Duration = Duration::from_secs(10);
 
 impl Topology {
-    pub fn set_sizing(&self, sizing: Sizing) {
+    pub(crate) fn set_sizing(&self, sizing: Sizing) {
         *self.sizing.lock() = Some((self.storage.monotonic(), sizing));
     }
 
     /// The last report of this set's primary, unless it is too old.
-    pub fn sizing(&self) -> Option<Sizing> {
+    pub(crate) fn sizing(&self) -> Option<Sizing> {
         self.sizing
             .lock()
             .as_ref()
@@ -35,7 +32,7 @@ impl Topology {
     }
 
     /// The last report of the first set's primary.
-    pub fn cluster_sizing(&self) -> Option<Sizing> {
+    pub(crate) fn cluster_sizing(&self) -> Option<Sizing> {
         match self.placement().is_none_or(|placement| placement.own == FIRST) {
             true => self.sizing(),
             false => self.survey.answers().get(&Some(FIRST))?.sizing.clone(),
@@ -43,7 +40,7 @@ impl Topology {
     }
 
     /// Each memory factor with its hit ratio, or why there is none.
-    pub fn predicted_hit_ratios(&self) -> Result<impl Iterator<Item = (f64, f64)>, &'static str> {
+    pub(crate) fn predicted_hit_ratios(&self) -> Result<impl Iterator<Item = (f64, f64)>, &'static str> {
         let load = self.sizing().ok_or("This node has no prediction from a primary.")?.load;
         match load.curve {
             Some(curve) => Ok(MEMORY_FACTORS.into_iter().zip(curve.ratios())),
@@ -58,14 +55,14 @@ impl Topology {
     }
 
     /// The nodes that the platform should run. `None` without news of the first set: this node's map may be old.
-    pub fn wanted_nodes(&self) -> Option<usize> {
+    pub(crate) fn wanted_nodes(&self) -> Option<usize> {
         let sizing = self.cluster_sizing().filter(|sizing| sizing.advice.is_some())?;
         let is_ahead = self.placement().is_some_and(|placement| placement.map.epoch > sizing.epoch);
         Some(if is_ahead { self.nodes_for(&sizing) } else { sizing.wanted_nodes })
     }
 
     /// The number of wanted nodes by this node's map: never fewer than the map lists.
-    pub fn nodes_for(&self, sizing: &Sizing) -> usize {
+    pub(crate) fn nodes_for(&self, sizing: &Sizing) -> usize {
         let advised = sizing.advice.as_ref().filter(|_| !sizing.is_automatic).map_or(1, |advice| advice.sets);
         let sets = advised.max(self.scaling().wanted);
         match self.placement() {
@@ -75,7 +72,7 @@ impl Topology {
         }
     }
 
-    pub fn scaling(&self) -> Scaling {
+    pub(crate) fn scaling(&self) -> Scaling {
         self.config.cached_document().scaling.clone()
     }
 
@@ -83,7 +80,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub async fn scale(&self, step: Step, epoch: Option<u64>) -> Result<()> {
+    pub(crate) async fn scale(&self, step: Step, epoch: Option<u64>) -> Result<()> {
         let ((), barrier) = self.config.change_document(|document| {
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             let mut map = document.placement.as_mut().map(|placement| &mut placement.map);

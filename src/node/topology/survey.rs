@@ -10,7 +10,7 @@ const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
 
 impl Topology {
     /// The other sets that own slots. `None`: the set was not asked yet.
-    pub fn other_sets(&self) -> Vec<(u16, Option<SetState>)> {
+    pub(crate) fn other_sets(&self) -> Vec<(u16, Option<SetState>)> {
         let Some(placement) = self.joined_placement().filter(|_| !self.is_detached()) else {
             return vec![];
         };
@@ -24,7 +24,7 @@ impl Topology {
     }
 
     /// Waits, just after a startup or a join, until every set was asked.
-    pub async fn until_surveyed(&self) {
+    pub(crate) async fn until_surveyed(&self) {
         let mut changes = self.survey.subscribe();
         let all = async {
             while self.other_sets().iter().any(|(_, state)| state.is_none()) {

@@ -9,8 +9,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use emberkeep_client::Address;
-use emberkeep_storage::{AckBarrier, Role};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::{AckBarrier, internal::Role};
 
 use super::{
     Topology,
@@ -21,10 +21,8 @@ use super::{
 };
 pub(crate) use crate::node::configuration::document::Takeovers;
 use crate::{
-    node::{
-        error::{Error, Result},
-        replication::show_id,
-    },
+    error::{Error, Result},
+    node::replication::show_id,
     placement::{FIRST, Map},
 };
 

@@ -59,42 +59,42 @@ impl Bucket {
 
 impl Throttle {
     /// Begins to count the writes of these slots.
-    pub fn begin(&self, slots: Slots) {
+    pub(crate) fn begin(&self, slots: Slots) {
         *self.bucket.lock() =
             Some(Bucket { slots, admitted: 0, rate: None, tokens: 0.0, filled_at: Instant::now() });
         self.is_on.store(true, Ordering::Relaxed);
     }
 
     /// Lets all writes pass, also those that wait.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.is_on.store(false, Ordering::Relaxed);
         *self.bucket.lock() = None;
     }
 
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    pub fn covers(&self, slot: u16) -> bool {
+    pub(crate) fn covers(&self, slot: u16) -> bool {
         self.is_on() && self.bucket.lock().as_ref().is_some_and(|bucket| bucket.slots.has(slot))
     }
 
-    pub fn set_rate(&self, bytes_per_second: Option<f64>) {
+    pub(crate) fn set_rate(&self, bytes_per_second: Option<f64>) {
         self.bucket.lock().iter_mut().for_each(|bucket| bucket.rate = bytes_per_second);
     }
 
     /// The cost of all writes that have passed.
-    pub fn admitted(&self) -> u64 {
+    pub(crate) fn admitted(&self) -> u64 {
         self.bucket.lock().as_ref().map_or(0, |bucket| bucket.admitted)
     }
 
     /// Admits a write to a covered slot, unless it has to wait.
-    pub fn try_pass(&self, bytes: usize) -> bool {
+    pub(crate) fn try_pass(&self, bytes: usize) -> bool {
         self.bucket.lock().as_mut().is_none_or(|bucket| self.queue.try_lock().is_ok() && bucket.take(bytes))
     }
 
     /// Admits a write to a covered slot when it is its turn.
-    pub async fn pass(&self, bytes: usize) {
+    pub(crate) async fn pass(&self, bytes: usize) {
         let _first = self.queue.lock().await;
         while !self.bucket.lock().as_mut().is_none_or(|bucket| bucket.take(bytes)) {
             sleep(POLL).await;

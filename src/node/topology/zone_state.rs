@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{AckBarrier, Role};
+use emberkeep_storage::{AckBarrier, internal::Role};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -16,10 +16,8 @@ use super::{
     recovery::{Proposed, RecoveryPlan, RecoveryStep, Survivor},
 };
 use crate::{
-    node::{
-        configuration::document::{StoredZones, refuse_if_fenced},
-        error::Result,
-    },
+    error::Result,
+    node::configuration::document::{StoredZones, refuse_if_fenced},
     placement::{
         Advertised,
         zone_policy::{ZoneMember, ZonePolicy, ZoneState},
@@ -47,17 +45,17 @@ pub(super) struct Zones {
 
 impl Topology {
     /// The value of `--zone`.
-    pub fn zone(&self) -> Option<&String> {
+    pub(crate) fn zone(&self) -> Option<&String> {
         self.greeting.zone()
     }
 
-    pub fn stored_zones(&self) -> StoredZones {
+    pub(crate) fn stored_zones(&self) -> StoredZones {
         self.config.cached_document().zones.clone()
     }
 
     /// # Errors
     /// The errors of a write.
-    pub fn store_member_zones(&self, members: BTreeMap<u64, String>) -> Result<AckBarrier> {
+    pub(crate) fn store_member_zones(&self, members: BTreeMap<u64, String>) -> Result<AckBarrier> {
         let ((), barrier) = self.config.change_document(|document| {
             document.zones.members = members;
             Ok(())
@@ -69,7 +67,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub async fn store_zone_policy(&self, policy: ZonePolicy) -> Result<ZonePolicy> {
+    pub(crate) async fn store_zone_policy(&self, policy: ZonePolicy) -> Result<ZonePolicy> {
         let (stored, barrier) = self.config.change_document(|document| {
             refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
             document.placement.iter_mut().for_each(|placement| placement.map.epoch += 1);
@@ -99,7 +97,7 @@ impl Topology {
 
     /// Orders the nodes of another set for a request that any of them can take: those in this zone first, and remote ones last.
     /// Returns how many are as good as the first.
-    pub fn put_nearest_first(&self, set: u16, nodes: &mut [Advertised]) -> usize {
+    pub(crate) fn put_nearest_first(&self, set: u16, nodes: &mut [Advertised]) -> usize {
         let answers = self.zone().map(|_| self.survey.answers());
         let Some(state) = answers.as_ref().and_then(|answers| answers.get(&Some(set))) else {
             return nodes.len();
@@ -120,34 +118,34 @@ impl Topology {
     }
 
     /// Connects this member with its set, once.
-    pub fn share_zones(&self, set: Weak<dyn ZonedSet>) {
+    pub(crate) fn share_zones(&self, set: Weak<dyn ZonedSet>) {
         self.zones.set.get_or_init(|| set);
     }
 
     /// The replica set of this node, or `None` outside one.
-    pub fn zoned_set(&self) -> Option<Arc<dyn ZonedSet>> {
+    pub(crate) fn zoned_set(&self) -> Option<Arc<dyn ZonedSet>> {
         self.zones.set.get()?.upgrade()
     }
 
-    pub fn note_superseded(&self) {
+    pub(crate) fn note_superseded(&self) {
         self.zones.superseded.get_or_init(|| ());
     }
 
     /// Whether this node's replica set was recovered without it.
-    pub fn is_superseded(&self) -> bool {
+    pub(crate) fn is_superseded(&self) -> bool {
         self.zones.superseded.get().is_some()
     }
 
     /// Asks the server to start again, because a recovery has changed the role of its directory.
-    pub fn request_restart(&self) {
+    pub(crate) fn request_restart(&self) {
         self.zones.restart.send_replace(true);
     }
 
-    pub fn is_restart_requested(&self) -> bool {
+    pub(crate) fn is_restart_requested(&self) -> bool {
         *self.zones.restart.borrow()
     }
 
-    pub async fn until_restart_is_requested(&self) {
+    pub(crate) async fn until_restart_is_requested(&self) {
         self.zones.restart.subscribe().wait_for(|is_requested| *is_requested).await.ok();
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::histogram::{Distribution, Histogram};
+use emberkeep_storage::internal::histogram::{Distribution, Histogram};
 
 use super::per_thread::PerThread;
 

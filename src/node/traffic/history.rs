@@ -4,7 +4,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use emberkeep_storage::{Stats, UnixMillis, histogram::Distribution};
+use emberkeep_storage::{Stats, UnixMillis, internal::histogram::Distribution};
 
 use crate::{node::Node, sync::Mutex};
 
@@ -12,7 +12,7 @@ use crate::{node::Node, sync::Mutex};
 const KEPT: usize = 900;
 
 /// The names of the numbers in a sample. Counts are for one second. Times are upper bounds of the median and the 99th percentile.
-pub const FIELDS: [&str; 11] = [
+pub(crate) const FIELDS: [&str; 11] = [
     "requests",
     "errors",
     "p50_us",
@@ -67,7 +67,7 @@ impl Node {
         let stats = self.storage.reported_stats();
         let totals = self.totals(&stats);
         let mut state = self.traffic().history.0.lock();
-        state.end = Some(self.now());
+        state.end = Some(self.storage().now());
         // The first call has nothing to compare with.
         let Some(before) = state.before.replace(totals.clone()) else { return };
         let new = |at: usize| Some(totals.counts[at].saturating_sub(before.counts[at]));
@@ -140,7 +140,7 @@ mod tests {
         let (samples, end) = node.traffic().history.read();
         assert_eq!(samples[0][..4], [Some(2), Some(1), Some(40), Some(40)]);
         assert_eq!(samples[1][..4], [Some(0), Some(0), None, None]);
-        assert_eq!(end, Some(node.now()));
+        assert_eq!(end, Some(node.storage().now()));
     }
 
     #[test]

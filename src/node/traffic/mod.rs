@@ -18,14 +18,17 @@ use std::{
     time::Duration,
 };
 
-pub use emberkeep_storage::histogram::Distribution;
-use emberkeep_storage::{Eviction, Limit, histogram::Histogram};
+pub(crate) use emberkeep_storage::internal::histogram::Distribution;
+use emberkeep_storage::{
+    Eviction,
+    internal::{Limit, histogram::Histogram},
+};
 
-pub use self::{
-    commands::{Command, Commands, Counters, Tally},
+pub(crate) use self::{
+    commands::{Command, Counters, Tally},
     history::{FIELDS, History},
     hot_keys::{HotKey, HotKeys},
-    requests::{Connected, Endpoint, EndpointReport, Requests},
+    requests::{Endpoint, EndpointReport, Requests},
     slow_log::{Slow, SlowLog},
 };
 use super::Node;

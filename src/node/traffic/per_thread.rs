@@ -17,30 +17,30 @@ thread_local! {
 
 /// A row of counters for each operation, with a copy per thread.
 #[derive(Debug)]
-pub struct PerThread<T> {
+pub(super) struct PerThread<T> {
     rows: usize,
     new_row: fn() -> T,
     copies: [OnceLock<Box<[T]>>; COPIES],
 }
 
 impl<T> PerThread<T> {
-    pub fn new(rows: usize, new_row: fn() -> T) -> PerThread<T> {
+    pub(super) fn new(rows: usize, new_row: fn() -> T) -> PerThread<T> {
         PerThread { rows, new_row, copies: Default::default() }
     }
 
     /// The rows of this thread. The first call of a thread allocates them.
-    pub fn own(&self) -> &[T] {
+    pub(super) fn own(&self) -> &[T] {
         let copy = &self.copies[NUMBER.with(|number| *number)];
         copy.get_or_init(|| (0..self.rows).map(|_| (self.new_row)()).collect())
     }
 
     /// The copies of one row, from all threads that have counted.
-    pub fn row(&self, number: usize) -> impl Iterator<Item = &T> {
+    pub(super) fn row(&self, number: usize) -> impl Iterator<Item = &T> {
         self.copies.iter().filter_map(move |copy| copy.get()?.get(number))
     }
 
     /// All rows of all threads.
-    pub fn rows(&self) -> impl Iterator<Item = &T> {
+    pub(super) fn rows(&self) -> impl Iterator<Item = &T> {
         self.copies.iter().filter_map(OnceLock::get).flatten()
     }
 }

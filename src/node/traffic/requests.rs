@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::histogram::{Distribution, Histogram};
+use emberkeep_storage::internal::histogram::{Distribution, Histogram};
 
 use super::per_thread::PerThread;
-use crate::node::error::Code;
+use crate::error::Code;
 
 /// Classes of statuses, from 1xx to 5xx.
 const CLASSES: usize = 5;

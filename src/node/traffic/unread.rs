@@ -31,17 +31,17 @@ struct State {
 }
 
 impl Unread {
-    pub fn set_max(&self, bytes: usize) {
+    pub(crate) fn set_max(&self, bytes: usize) {
         self.0.lock().bytes_max = Some(bytes);
     }
 
     /// The bytes that all clients hold.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.lock().bytes
     }
 
     /// Sets the bytes that a client holds. That may disconnect it, or others.
-    pub fn set(&self, reader: Arc<dyn SlowReader>, bytes: usize) {
+    pub(crate) fn set(&self, reader: Arc<dyn SlowReader>, bytes: usize) {
         let (state, id) = (&mut *self.0.lock(), Arc::as_ptr(&reader).addr());
         state.bytes -= state.readers.remove(&id).map_or(0, |(_, before)| before);
         if bytes > 0 {

@@ -1,6 +1,6 @@
 //! The policy and the map in virtual time, on a platform that does at once what the metric asks.
 
-use emberkeep_client::{Address, SLOTS};
+use emberkeep_client::internal::{Address, SLOTS};
 
 use super::*;
 use crate::placement::{Advertised, target};
@@ -98,7 +98,7 @@ impl World {
         );
         self.map.moves.clone().into_keys().for_each(|id| assert!(self.map.complete(id)));
         if self.map.epoch > epoch {
-            self.map.plan(|_| true);
+            self.map.plan(|_, _| true);
         }
         self.sizes.extend(Some(self.map.sets.len()).filter(|size| *size != sets.len()));
         advice
@@ -161,7 +161,7 @@ fn without_a_range_the_autoscaler_only_advises() {
     let mut world = World::new(None);
     assert!(world.run(HOUR, |_| kept(0.9)).starts_with("One more set is needed, because"));
     world.map.join("1", 1, pods(1)).unwrap();
-    world.map.plan(|_| true);
+    world.map.plan(|_, _| true);
     assert!(world.run(HOUR, |_| kept(0.1)).starts_with("One set can go, because"));
     assert_eq!((world.map.nodes_for(1, 3), world.scaling), (6, Scaling::default()));
 }
@@ -230,7 +230,7 @@ fn a_hundred_sets_are_reached_step_by_step_and_their_map_fits() {
         world.map.sets.values().map(|set| set.slots.len()).max().unwrap(),
     );
     println!("result: the map has {len} bytes; the largest set has {most} slots");
-    assert!(len < emberkeep_storage::limits::CONFIG_LEN_MAX && most <= 173 && world.map.is_sound());
+    assert!(len < emberkeep_storage::internal::limits::CONFIG_LEN_MAX && most <= 173 && world.map.is_sound());
     world.run(HOUR, |_| kept(50.0));
     assert_eq!(world.map.sets.len(), SETS_MAX - 1);
 }

@@ -7,7 +7,7 @@ use std::{
 
 use emberkeep_storage::{
     Element,
-    stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
+    internal::stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
 };
 
 use super::{DELETED, SAME_FIELDS};
@@ -137,7 +137,7 @@ impl Node {
 }
 
 impl Decoder {
-    pub fn begin(version: u8, input: &mut impl Read, len_max: u64) -> io::Result<Decoder> {
+    pub(crate) fn begin(version: u8, input: &mut impl Read, len_max: u64) -> io::Result<Decoder> {
         let (
             node,
             entries,
@@ -171,7 +171,7 @@ impl Decoder {
     }
 
     /// The next record; `None` at the end of the value.
-    pub fn next(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
+    pub(crate) fn next(&mut self, input: &mut impl Read) -> io::Result<Option<Element<'_>>> {
         while !matches!(self.stage, Stage::End) {
             if let Some(name_len) = self.step(input)? {
                 let (name, value) = self.record.split_at(name_len);

@@ -5,7 +5,7 @@ use std::{
     io::{self, Write},
 };
 
-use emberkeep_storage::stream::{Fields, Header, Record, StreamId};
+use emberkeep_storage::internal::stream::{Fields, Header, Record, StreamId};
 
 use super::SAME_FIELDS;
 use crate::rdb::{
@@ -83,13 +83,13 @@ fn write_lengths(out: &mut impl Write, lengths: &[u64]) -> io::Result<()> {
 
 impl Encoder {
     /// To be called with all records, before any is written.
-    pub fn count(&mut self, record: Record<'_>) {
+    pub(crate) fn count(&mut self, record: Record<'_>) {
         if let Record::Entry(_, fields) = record {
             self.nodes += u64::from(self.counted.begins(fields));
         }
     }
 
-    pub fn record(&mut self, out: &mut impl Write, record: Record<'_>) -> io::Result<()> {
+    pub(crate) fn record(&mut self, out: &mut impl Write, record: Record<'_>) -> io::Result<()> {
         match record {
             Record::Entry(id, fields) => self.entry(out, id, fields)?,
             Record::Header(header) => self.header = header,
@@ -158,7 +158,7 @@ impl Encoder {
     }
 
     /// Writes all that follows the entries.
-    pub fn end(&mut self, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn end(&mut self, out: &mut impl Write) -> io::Result<()> {
         self.end_node(out)?;
         let (first, last) = self.ids.unwrap_or_default();
         let (last, deleted) = (last.max(self.header.last_id), self.header.max_deleted_id);

@@ -41,7 +41,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// The worse of two parts of the same disk.
-    pub fn and(self, other: Disk) -> Disk {
+    pub(crate) fn and(self, other: Disk) -> Disk {
         Disk {
             is_busy: self.is_busy || other.is_busy,
             pending_ms: self.pending_ms.max(other.pending_ms),
@@ -53,26 +53,26 @@ impl Disk {
         }
     }
 
-    pub fn pending(self) -> Duration {
+    pub(crate) fn pending(self) -> Duration {
         Duration::from_millis(self.pending_ms)
     }
 
     /// How long a write takes at least.
-    pub fn delay(self) -> Duration {
+    pub(crate) fn delay(self) -> Duration {
         Duration::from_millis(self.pending_ms.max(self.usual_ms))
     }
 
-    pub fn is_slow(self) -> bool {
+    pub(crate) fn is_slow(self) -> bool {
         self.usual_ms >= SLOW_MS
     }
 
     /// Whether the disk stores nothing at the moment.
-    pub fn is_blocked(self, timing: Timing) -> bool {
+    pub(crate) fn is_blocked(self, timing: Timing) -> bool {
         self.awaits_room || self.pending() >= timing.patience()
     }
 
     /// Describes the problem, in words that follow "the disk".
-    pub fn problem(self, timing: Timing) -> Option<String> {
+    pub(crate) fn problem(self, timing: Timing) -> Option<String> {
         if self.is_of_tier {
             Some(format!("for the tier {}", if self.is_full { "is full or refuses writes" } else { "hangs" }))
         } else if self.is_full {
@@ -108,7 +108,7 @@ impl Meter {
     ///
     /// # Errors
     /// If `write` fails.
-    pub fn write(
+    pub(crate) fn write(
         &self,
         bytes: usize,
         is_stopping: &AtomicBool,
@@ -133,7 +133,7 @@ impl Meter {
         }
     }
 
-    pub fn read(&self) -> Disk {
+    pub(crate) fn read(&self) -> Disk {
         let writes = self.0.lock();
         let recent = writes.recent();
         Disk {
@@ -158,7 +158,7 @@ impl Writes {
 mod tests {
     use std::{path::Path, sync::Arc};
 
-    use emberkeep_storage::{
+    use emberkeep_storage::internal::{
         ledger::{Entry, Ledger, Place},
         sim::disk::SimDisk,
         vfs::Vfs as _,

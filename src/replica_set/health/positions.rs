@@ -13,7 +13,7 @@ impl PeerHandlers {
     /// The members that follow the log of this leader.
     pub(super) fn positions(&self, members: &BTreeMap<u64, Advertised>) -> Vec<Replica> {
         // Read before the progress, so a member that shows no lag has at least this LSN.
-        let durable = self.node.stats().durable;
+        let durable = self.node.storage().stats().durable;
         let positions = self.consensus.progress().into_iter().filter_map(|(id, progress)| {
             let (lsn, lag) = progress.behind?;
             Some(Replica {
@@ -34,7 +34,7 @@ impl PeerHandlers {
 
     /// Publishes every step of a follower while a client waits for one. Returns when consensus has stopped.
     pub(super) async fn publish_awaited_positions(&self) {
-        let (replication, mut roles) = (self.node.replication(), self.consensus.roles());
+        let (replication, mut roles) = (self.node.log().replication(), self.consensus.roles());
         while !matches!(roles.now(), Role::Stopped { .. }) {
             let is_awaited = replication.is_awaited();
             if is_awaited {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ const RELOADING: &str = "this member has lost the lead, and reloads its data";
 impl PeerHandlers {
     /// Whether this member takes writes.
     pub(crate) fn is_primary(&self) -> bool {
-        self.node.role() == node::Role::Primary
+        self.node.log().role() == node::Role::Primary
     }
 
     /// Whether so many other members have a full disk that no quorum can store a write.
@@ -56,7 +56,7 @@ impl PeerHandlers {
             return Some(id);
         }
         // Raft learns nothing while the disk hangs or after a halt, and a clone is sent nothing.
-        let is_deaf = self.disk().pending() >= HEARTBEAT || self.node.stats().halted.is_some();
+        let is_deaf = self.disk().pending() >= HEARTBEAT || self.node.storage().stats().halted.is_some();
         if !is_deaf && self.standing().fault.is_none() {
             return None;
         }
@@ -71,7 +71,7 @@ impl PeerHandlers {
             let standing = self.standing();
             (standing.run, standing.fault.clone(), standing.unable_since)
         };
-        let (http, durable) = (&self.node.names().http, self.consensus.durable_entry());
+        let (http, durable) = (&self.node.log().names().http, self.consensus.durable_entry());
         Report {
             run,
             // Without `--advertise` the address has no host.
@@ -79,14 +79,14 @@ impl PeerHandlers {
                 .filter(|http| !http.trim_start_matches("https://").starts_with(':')),
             is_unable: unable_since.is_some_and(|since| since.elapsed() >= self.consensus.timing().election),
             is_resigning: self.data.is_resigning(),
-            damage: Some(self.node.stats().scrub)
+            damage: Some(self.node.storage().stats().scrub)
                 .filter(|scrub| scrub.is_damaged())
                 .and_then(|scrub| scrub.last_damage),
             stuck: self.node.monitor().stuck_thread(),
-            halted: self.node.stats().halted,
+            halted: self.node.storage().stats().halted,
             is_ineligible: !self.consensus.may_lead(),
             redeliver: Some(self.redeliver.clone()),
-            resp: self.node.names().resp.clone(),
+            resp: self.node.log().names().resp.clone(),
             sentinel: self.sentinel,
             zone: self.node.topology().zone().cloned(),
             recovered_by: [].into(),
@@ -98,10 +98,10 @@ impl PeerHandlers {
             idle_ms: self.consensus.idle().as_millis() as u64,
             durable: durable.index,
             durable_term: durable.term,
-            applied: self.node.stats().durable.0,
+            applied: self.node.storage().stats().durable.0,
             flags: self.node.live().flags(),
             max_resident: self.node.storage().tier_stats().map(|tier| tier.max_resident),
-            allows_one: self.node.replication().leader_lease().allows_one(),
+            allows_one: self.node.log().replication().leader_lease().allows_one(),
             is_closed: Some(self.node.access().has_closing_key()),
             format: self.node.config().format_version(),
             clock_ms: Some(self.node.engine().moment().now().0),
@@ -136,7 +136,7 @@ impl PeerHandlers {
             own,
             timing,
             term: consensus.term(),
-            is_removed: self.node.was_removed(),
+            is_removed: self.node.log().was_removed(),
             is_copying: self.data.is_copying(),
             voters: consensus.voters(),
             primary: match self.data.leads() {
@@ -149,7 +149,7 @@ impl PeerHandlers {
             progress: consensus.progress(),
             waiting: self.data.waiting(),
             layout: self.layout(),
-            last_lags: self.last_lags.extrapolated(&self.node.stats()),
+            last_lags: self.last_lags.extrapolated(&self.node.storage().stats()),
         }
     }
 
@@ -177,7 +177,7 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
         let role = roles.now();
         if matches!(role, Role::Stopped { .. }) {
             // Clients ask a halted member for the primary until its process ends.
-            while handlers.node.stats().halted.is_some() {
+            while handlers.node.storage().stats().halted.is_some() {
                 publisher.publish();
                 tick().await;
             }
@@ -185,7 +185,7 @@ pub(crate) async fn publish(handlers: Arc<PeerHandlers>, hello: Hello) {
         }
         let is_reluctant = handlers.disk().problem(consensus.timing()).is_some()
             || handlers.data.is_resigning()
-            || handlers.node.stats().halted.is_some()
+            || handlers.node.storage().stats().halted.is_some()
             || handlers.node.monitor().stuck_thread().is_some();
         let is_unable = matches!(role, Role::Leader { .. }) && handlers.data.leads().is_none();
         let mut answers = handlers.links.reports.fresh();
@@ -241,7 +241,7 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    pub fn new(handlers: Arc<PeerHandlers>, hello: Hello) -> Publisher {
+    pub(crate) fn new(handlers: Arc<PeerHandlers>, hello: Hello) -> Publisher {
         let (members, stored, outage_since, resigning_since, has_been_current) = Default::default();
         Publisher {
             handlers,
@@ -256,7 +256,7 @@ impl Publisher {
         }
     }
 
-    pub fn publish(&mut self) {
+    pub(crate) fn publish(&mut self) {
         let facts = self.handlers.facts();
         let assessment = facts.assessment();
         self.publish_primary(&facts);
@@ -269,16 +269,16 @@ impl Publisher {
         self.last_entry = is_healthy
             .then(|| self.last_entry.filter(|(known, _)| *known == last).unwrap_or((last, Instant::now())));
         let node = &self.handlers.node;
-        node.replication().set_view(view);
-        node.replication().read_index.set_remote(facts.is_remote(facts.own));
+        node.log().replication().set_view(view);
+        node.log().replication().read_index.set_remote(facts.is_remote(facts.own));
         let leadership = Some(Leadership {
-            role: node.role(),
-            step_downs: node.replication().leader_lease().ended(),
-            follows: node.upstream().map(|upstream| upstream.primary),
+            role: node.log().role(),
+            step_downs: node.log().replication().leader_lease().ended(),
+            follows: node.log().upstream().map(|upstream| upstream.primary),
         });
         if self.leadership != leadership {
             self.leadership = leadership;
-            node.replication().failovers.send_replace(());
+            node.log().replication().failovers.send_replace(());
         }
     }
 
@@ -311,12 +311,12 @@ impl Publisher {
     /// Tells the node who leads, and how old its data is. A quiet leader counts as none, so that requests wait for the next one.
     fn publish_primary(&mut self, facts: &Facts) {
         let PeerHandlers { node, consensus, links, .. } = &*self.handlers;
-        let replication = node.replication();
+        let replication = node.log().replication();
         let primary = facts.primary.filter(|id| *id != facts.own);
         let primary = primary.and_then(|_| self.handlers.other_primary(|id| links.reports.patience(id)));
         let primary = primary.and_then(|id| advertised(facts.members.get(&id)?));
         let known =
-            node.upstream().map(|upstream| Advertised { http: upstream.primary, resp: upstream.resp });
+            node.log().upstream().map(|upstream| Advertised { http: upstream.primary, resp: upstream.resp });
         // While this member copies the data, the copying thread describes the primary.
         if known != primary && !self.handlers.data.is_copying() {
             replication.elected(primary.clone());
@@ -342,7 +342,8 @@ impl Publisher {
         let PeerHandlers { node, consensus, .. } = &*self.handlers;
         let at = |since| node.storage().monotonic().saturating_sub(since);
         let (heard_at, current_at) = (consensus.since_leader().map(at), consensus.since_current().map(at));
-        node.replication()
+        node.log()
+            .replication()
             .report(primary, |upstream| (upstream.heard_at, upstream.current_at) = (heard_at, current_at));
     }
 
@@ -355,12 +356,12 @@ impl Publisher {
             .members
             .iter()
             .filter(|(id, member)| member.state == State::Silent && known.contains_key(id));
-        node.replication().set_members(ReplicaSet {
+        node.log().replication().set_members(ReplicaSet {
             voters: facts.voters.len(),
             replicas: self.handlers.positions(&known),
             own: facts.own,
             silent: silent.map(|(id, _)| *id).collect(),
-            is_removed: self.handlers.node.was_removed(),
+            is_removed: self.handlers.node.log().was_removed(),
             members: known,
             ..ReplicaSet::default()
         });
@@ -368,7 +369,7 @@ impl Publisher {
             self.members.clone_from(&facts.members);
             // This member names itself as the founder, because a new node can copy the data from any member.
             let set = Some(Formed { members: facts.members.clone(), founder: facts.own });
-            node.greeting().set(&Hello { set, ..self.hello.clone() });
+            node.topology().greeting().set(&Hello { set, ..self.hello.clone() });
         }
     }
 

@@ -26,10 +26,10 @@ pub(crate) async fn notice_removal(handlers: Arc<PeerHandlers>) {
         !status["primary"].is_null() && nodes.is_some_and(|nodes| nodes.iter().all(|node| node["uid"] != own))
     };
     let publish = |is_removed: bool| {
-        if is_removed && !node.was_removed() {
+        if is_removed && !node.log().was_removed() {
             tracing::warn!("{REMOVED}");
         }
-        node.replication().set_removed(is_removed);
+        node.log().replication().set_removed(is_removed);
     };
     let mut is_noted = !node.storage().is_memory_only()
         && node.storage().read_note(NOTE).is_ok_and(|note| note.as_ref() == Some(&own));

@@ -160,7 +160,7 @@ pub(crate) struct Answered {
 
 impl Answered {
     /// The time since the answer arrived.
-    pub fn age(&self) -> Duration {
+    pub(crate) fn age(&self) -> Duration {
         self.asked_at.elapsed().saturating_sub(self.round_trip)
     }
 }
@@ -180,17 +180,17 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
-    pub fn new(timing: Timing) -> Reports {
+    pub(crate) fn new(timing: Timing) -> Reports {
         Reports { timing, known: Mutex::default() }
     }
 
     /// The last answer of each member, however old.
-    pub fn all(&self) -> BTreeMap<u64, Answered> {
+    pub(crate) fn all(&self) -> BTreeMap<u64, Answered> {
         self.known.lock().iter().filter_map(|(id, known)| Some((*id, known.answered.clone()?))).collect()
     }
 
     /// The members that answer.
-    pub fn fresh(&self) -> BTreeMap<u64, Answered> {
+    pub(crate) fn fresh(&self) -> BTreeMap<u64, Answered> {
         let is_fresh = |answered: &&Answered| answered.age() < self.timing.election + REPORT_EVERY;
         let known = self.known.lock();
         let answering = known.iter().filter(|(_, known)| known.error.is_none());
@@ -200,7 +200,7 @@ impl Reports {
     }
 
     /// Whether a member answers that a write waits for room on its disk.
-    pub fn awaits_room(&self, id: u64) -> bool {
+    pub(crate) fn awaits_room(&self, id: u64) -> bool {
         let is_full = |known: &LastReport| {
             Some(known.error.is_none() && known.answered.as_ref()?.report.as_ref()?.disk.awaits_room)
         };
@@ -209,7 +209,7 @@ impl Reports {
 
     /// The most data for which `needed` of these members have room. Those that are silent or cannot store writes for another
     /// reason do not count. `None`: no limit is known, or too few are left.
-    pub fn capacity_of(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
+    pub(crate) fn capacity_of(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
         self.reached_by(needed, members, |report| match report.disk {
             disk if disk.is_full => Some(0),
             disk if disk.is_blocked(self.timing) => None,
@@ -220,7 +220,7 @@ impl Reports {
 
     /// The last frame that `needed` of these members have applied. Those that are silent or cannot store writes do not count, and
     /// one that has no known capacity or reloads its data is never behind. `None`: none of them can be behind, or too few are left.
-    pub fn applied_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
+    pub(crate) fn applied_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> Option<u64> {
         self.reached_by(needed, members, |report| {
             let can_store = !report.disk.is_full && !report.disk.is_blocked(self.timing);
             can_store.then(|| {
@@ -231,7 +231,12 @@ impl Reports {
     }
 
     /// The longest write for which `needed` of these members have an [`unspent`] reserve.
-    pub fn reserved_by(&self, needed: usize, members: impl IntoIterator<Item = u64>, last_long: u64) -> u64 {
+    pub(crate) fn reserved_by(
+        &self,
+        needed: usize,
+        members: impl IntoIterator<Item = u64>,
+        last_long: u64,
+    ) -> u64 {
         let reserved =
             |report: &Report| Some(unspent(report.durable, report.reserved.unwrap_or(u64::MAX), last_long));
         self.reached_by(needed, members, reserved).unwrap_or(0)
@@ -239,7 +244,7 @@ impl Reports {
 
     /// The longest write for which `needed` of these members have a reserve, or can spare one. If too few answer, that is no
     /// fault of the disks, and there is no limit.
-    pub fn reservable_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> u64 {
+    pub(crate) fn reservable_by(&self, needed: usize, members: impl IntoIterator<Item = u64>) -> u64 {
         let possible = |report: &Report| report.reservable.or(Some(u64::MAX));
         self.reached_by(needed, members, possible).unwrap_or(u64::MAX)
     }
@@ -266,7 +271,7 @@ impl Reports {
     }
 
     /// The zone in the last answer of a member. `None`: it has never answered.
-    pub fn zone(&self, id: u64) -> Option<Option<String>> {
+    pub(crate) fn zone(&self, id: u64) -> Option<Option<String>> {
         Some(
             self.known
                 .lock()
@@ -280,27 +285,27 @@ impl Reports {
     }
 
     /// The last frame that a member has reported as applied.
-    pub fn applied(&self, id: u64) -> Option<u64> {
+    pub(crate) fn applied(&self, id: u64) -> Option<u64> {
         Some(self.known.lock().get(&id)?.answered.as_ref()?.report.as_ref()?.applied)
     }
 
     /// Whether a member has reported a zone other than `zone`.
-    pub fn is_outside(&self, id: u64, zone: &str) -> bool {
+    pub(crate) fn is_outside(&self, id: u64, zone: &str) -> bool {
         self.zone(id).flatten().is_some_and(|its| its != zone)
     }
 
     /// Whether a request to this member has been answered, or has failed.
-    pub fn has_tried(&self, id: u64) -> bool {
+    pub(crate) fn has_tried(&self, id: u64) -> bool {
         self.known.lock().contains_key(&id)
     }
 
     /// Why a member did not answer the last time.
-    pub fn error(&self, id: u64) -> Option<String> {
+    pub(crate) fn error(&self, id: u64) -> Option<String> {
         self.known.lock().get(&id)?.error.clone()
     }
 
     /// When the latest answer has arrived.
-    pub fn latest(&self) -> Option<Instant> {
+    pub(crate) fn latest(&self) -> Option<Instant> {
         self.known
             .lock()
             .values()
@@ -310,7 +315,7 @@ impl Reports {
     }
 
     /// The round trip to a member, and the time that its disk needs for a write at worst.
-    pub fn delays(&self, id: u64) -> Option<(Duration, Duration)> {
+    pub(crate) fn delays(&self, id: u64) -> Option<(Duration, Duration)> {
         let known = self.known.lock();
         let answered = known.get(&id)?.answered.as_ref()?;
         let disk = answered.report.as_ref()?.disk;
@@ -318,7 +323,7 @@ impl Reports {
     }
 
     /// How long a working member can be expected to be quiet.
-    pub fn patience(&self, id: u64) -> Duration {
+    pub(crate) fn patience(&self, id: u64) -> Duration {
         let round_trip =
             self.known.lock().get(&id).and_then(|known| Some(known.answered.as_ref()?.round_trip));
         // Three heartbeats are missing.
@@ -326,7 +331,7 @@ impl Reports {
     }
 
     /// Whether a member has reported that it has been idle for this time, all of it after `since`.
-    pub fn is_idle(&self, id: u64, since: Instant, time: Duration) -> bool {
+    pub(crate) fn is_idle(&self, id: u64, since: Instant, time: Duration) -> bool {
         let known = self.known.lock();
         known.get(&id).and_then(|known| known.answered.as_ref()).is_some_and(|answered| {
             let is_idle = |report: &Report| u128::from(report.idle_ms) >= time.as_millis();
@@ -335,7 +340,7 @@ impl Reports {
     }
 
     /// This member's observations of the other members, for its own report.
-    pub fn seen(&self) -> BTreeMap<u64, Seen> {
+    pub(crate) fn seen(&self) -> BTreeMap<u64, Seen> {
         let seen = |(id, answered): (u64, Answered)| {
             let (run, age_ms) = (answered.report?.run, answered.asked_at.elapsed().as_millis() as u64);
             let Place { term: durable_term, index: durable } = answered.durable_max;
@@ -345,12 +350,18 @@ impl Reports {
     }
 
     /// Forgets all but these members.
-    pub fn retain(&self, is_member: impl Fn(&u64) -> bool) {
+    pub(crate) fn retain(&self, is_member: impl Fn(&u64) -> bool) {
         self.known.lock().retain(|id, _| is_member(id));
     }
 
     /// Records the outcome of a request.
-    pub fn note(&self, id: u64, http: String, asked_at: Instant, answer: Result<Option<Report>, String>) {
+    pub(crate) fn note(
+        &self,
+        id: u64,
+        http: String,
+        asked_at: Instant,
+        answer: Result<Option<Report>, String>,
+    ) {
         let mut all = self.known.lock();
         let known = all.entry(id).or_default();
         known.error = answer.as_ref().err().cloned();
@@ -367,7 +378,7 @@ impl Reports {
 
 #[cfg(test)]
 impl Answered {
-    pub fn now(report: Report) -> Answered {
+    pub(crate) fn now(report: Report) -> Answered {
         let (http, round_trip, durable_max) = Default::default();
         Answered { report: Some(report), http, asked_at: Instant::now(), round_trip, durable_max }
     }

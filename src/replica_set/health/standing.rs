@@ -38,7 +38,7 @@ pub(crate) struct Standing {
 
 impl Standing {
     /// `has_history`: the member took part in Raft before this start. Otherwise it cannot have forgotten anything.
-    pub fn new(id: u64, run: u64, timing: Timing, has_history: bool) -> Standing {
+    pub(crate) fn new(id: u64, run: u64, timing: Timing, has_history: bool) -> Standing {
         let ballot = Ballot { abstains: has_history, ..Ballot::default() };
         Standing {
             id,
@@ -54,17 +54,17 @@ impl Standing {
         }
     }
 
-    pub fn ballot(&self) -> Ballot {
+    pub(crate) fn ballot(&self) -> Ballot {
         self.ballot
     }
 
     /// Whether a clone exists. Then no Raft message may be sent or answered: the two processes could be part of two majorities.
-    pub fn is_twin(&self) -> bool {
+    pub(crate) fn is_twin(&self) -> bool {
         self.twin.is_some()
     }
 
     /// Updates the standing from the recent answers of the others. `last`: the end of this member's log.
-    pub fn update(&mut self, answers: &BTreeMap<u64, Answered>, voters: usize, last: Place) {
+    pub(crate) fn update(&mut self, answers: &BTreeMap<u64, Answered>, voters: usize, last: Place) {
         for (id, answered) in answers {
             let seen = answered.report.as_ref().and_then(|report| report.sees.get(&self.id));
             if let Some(seen) = seen {

@@ -18,7 +18,7 @@ use crate::{
 
 impl Facts {
     /// The state of the set. `is_lasting`: an outage has lasted longer than a failover.
-    pub fn state(&self, assessment: &Assessment, is_lasting: bool) -> SetState {
+    pub(crate) fn state(&self, assessment: &Assessment, is_lasting: bool) -> SetState {
         let needs_one =
             self.voters.len() < 2 || self.reports.values().flatten().any(|report| report.allows_one);
         let guarantee = match (is_memory_only(self.own), needs_one) {
@@ -97,14 +97,14 @@ impl Facts {
     }
 
     /// Whether a member stores writes, and is at most seconds behind.
-    pub fn is_current(&self, id: u64, member: &Condition) -> bool {
+    pub(crate) fn is_current(&self, id: u64, member: &Condition) -> bool {
         matches!(member.state, State::Ready | State::Following)
             && !self.disk(id).is_full
             && !is_far_behind(member)
     }
 
     /// The number of voters that answer.
-    pub fn answering(&self, assessment: &Assessment) -> usize {
+    pub(crate) fn answering(&self, assessment: &Assessment) -> usize {
         self.count_voters(assessment, |_, member| member.state != State::Silent)
     }
 

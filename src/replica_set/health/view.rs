@@ -74,31 +74,31 @@ pub(crate) struct StepDownReason {
 }
 
 impl Facts {
-    pub fn report(&self, id: u64) -> Option<&Report> {
+    pub(crate) fn report(&self, id: u64) -> Option<&Report> {
         self.reports.get(&id)?.as_ref()
     }
 
-    pub fn disk(&self, id: u64) -> Disk {
+    pub(crate) fn disk(&self, id: u64) -> Disk {
         self.report(id).map(|report| report.disk).unwrap_or_default()
     }
 
-    pub fn name(&self, id: u64) -> &str {
+    pub(crate) fn name(&self, id: u64) -> &str {
         self.members
             .get(&id)
             .map_or(if id == self.own { "this node" } else { "a former member" }, |member| &member.name)
     }
 
     /// Whether a member follows without a vote, and is meant to.
-    pub fn is_remote(&self, id: u64) -> bool {
+    pub(crate) fn is_remote(&self, id: u64) -> bool {
         self.layout.remote.contains(&id) && !self.voters.contains(&id)
     }
 
-    pub fn quorum(&self) -> usize {
+    pub(crate) fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
     /// A warning if one member requires API keys, and another serves the same data without them.
-    pub fn keys_check(&self) -> Option<(Status, String)> {
+    pub(crate) fn keys_check(&self) -> Option<(Status, String)> {
         // A new member gets the keys with its copy of the data.
         let settled = || self.members.keys().filter(|id| self.voters.contains(id) || self.is_remote(**id));
         let find = |is_closed| {
@@ -110,7 +110,7 @@ impl Facts {
     }
 
     /// What is wrong with a member that answers.
-    pub fn problem(&self, id: u64) -> Option<String> {
+    pub(crate) fn problem(&self, id: u64) -> Option<String> {
         let report = self.report(id)?;
         report
             .fault
@@ -125,11 +125,11 @@ impl Facts {
     }
 
     /// As `SetView::relies_on_source`. The verdict of the source must not hide what is wrong with this member.
-    pub fn relies_on_source(&self) -> bool {
+    pub(crate) fn relies_on_source(&self) -> bool {
         self.is_copying && self.primary.is_none() && !self.is_removed && self.problem(self.own).is_none()
     }
 
-    pub fn is_broken(&self, id: u64) -> bool {
+    pub(crate) fn is_broken(&self, id: u64) -> bool {
         self.report(id).is_some_and(|report| {
             report.fault.is_some()
                 || report.halted.is_some()
@@ -142,7 +142,7 @@ impl Facts {
         self.report(id).is_some_and(|report| u128::from(report.idle_ms) >= time.as_millis())
     }
 
-    pub fn assessment(&self) -> Assessment {
+    pub(crate) fn assessment(&self) -> Assessment {
         let told = self.primary.and_then(|primary| self.report(primary)?.primary.as_ref());
         let mut assessment = match told.filter(|_| self.primary != Some(self.own)) {
             Some((_, assessment)) => assessment.clone(),
@@ -272,12 +272,12 @@ impl Facts {
     }
 
     /// Qualifies a number of voters, if there are other members.
-    pub fn voting_word(&self) -> &'static str {
+    pub(crate) fn voting_word(&self) -> &'static str {
         if self.layout.remote.is_empty() { "" } else { "voting " }
     }
 
     /// What to do if only `left` members of a set without disks remain: waiting helps only if the others still run.
-    pub fn rescue(&self, left: usize) -> &'static str {
+    pub(crate) fn rescue(&self, left: usize) -> &'static str {
         if left >= self.quorum() || !is_memory_only(self.own) {
             return "";
         }
@@ -300,7 +300,7 @@ impl Facts {
     }
 
     /// The health check of the members.
-    pub fn members_check(&self, assessment: &Assessment) -> (Status, String) {
+    pub(crate) fn members_check(&self, assessment: &Assessment) -> (Status, String) {
         let mut unwell = assessment.members.clone();
         unwell.retain(|_, member| member.problem.is_some() || member.state == State::Silent);
         let has_port = |id: &u64| self.members.get(id).is_some_and(|member| member.resp.is_some());
@@ -323,7 +323,7 @@ impl Facts {
     }
 
     /// As `SetView::quorum_skews`. `None` if too few members answer.
-    pub fn quorum_skews(&self) -> Option<[Skew; 2]> {
+    pub(crate) fn quorum_skews(&self) -> Option<[Skew; 2]> {
         let mut skews: Vec<Skew> = self.voters.iter().filter_map(|id| Some(self.report(*id)?.skew)).collect();
         skews.sort_unstable();
         Some([skews[skews.len().checked_sub(self.quorum())?], skews[self.quorum() - 1]])
@@ -341,7 +341,7 @@ impl Facts {
     }
 
     /// The members that could take over from this leader, the best one first.
-    pub fn successors(&self) -> Vec<u64> {
+    pub(crate) fn successors(&self) -> Vec<u64> {
         let is_current =
             |id: &u64| self.progress.get(id).is_some_and(|known| known.answers && known.behind.is_some());
         let mut able: Vec<u64> =
@@ -359,7 +359,7 @@ impl Facts {
     }
 
     /// Why this leader should step down. Only if a majority without it would do better: trouble that all share is no reason.
-    pub fn handicap(&self) -> Option<StepDownReason> {
+    pub(crate) fn handicap(&self) -> Option<StepDownReason> {
         let (own, timing) = (self.disk(self.own), self.timing);
         let is_stuck = self.waiting.is_some_and(|(waited, _)| waited >= timing.silence());
         let is_stalled = own.is_full || own.pending() >= timing.election;
@@ -401,7 +401,7 @@ impl Facts {
     }
 
     /// The reply to `GET /cluster/status`.
-    pub fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> Value {
         let Assessment { mut members, trouble } = self.assessment();
         let mut sorted: Vec<_> = self.members.iter().collect();
         sorted.sort_by_key(|(id, member)| (self.layout.zones.get(id), &member.name));

@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl Facts {
-    pub fn zone_state(&self, assessment: &Assessment) -> ZoneState {
+    pub(crate) fn zone_state(&self, assessment: &Assessment) -> ZoneState {
         let policy = self.layout.policy.clone();
         let has_zones = !self.layout.zones.is_empty() || policy.revision > 0;
         let members = self.members.iter().filter(|_| has_zones).map(|(id, member)| {
@@ -40,7 +40,7 @@ impl Facts {
     }
 
     /// The zone of this member, if it depends on the voters of other zones.
-    pub fn zone_without_quorum(&self) -> Option<&String> {
+    pub(crate) fn zone_without_quorum(&self) -> Option<&String> {
         let own = self.layout.zones.get(&self.own)?;
         let is_elsewhere = |id: &&u64| self.layout.zones.get(id).is_some_and(|zone| zone != own);
         let here = self.voters.len() - self.voters.iter().filter(is_elsewhere).count();
@@ -48,7 +48,7 @@ impl Facts {
     }
 
     /// The lag of each member by the ledger of this leader, or as the primary reports it. The report may lack `recent_bytes` of writes.
-    pub fn measured_lags(&self, recent_bytes: u64) -> BTreeMap<u64, Option<Lag>> {
+    pub(crate) fn measured_lags(&self, recent_bytes: u64) -> BTreeMap<u64, Option<Lag>> {
         let at_most = |lag: Lag| Lag { bytes: lag.bytes + recent_bytes, ..lag };
         let measured = |id: u64, told: Condition| match self.progress.get(&id) {
             Some(own) => own.behind.map(|(_, lag)| lag),
@@ -65,7 +65,7 @@ impl Facts {
     }
 
     /// The members without a known lag that copy the data, or have failed to answer.
-    pub fn unmeasured(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn unmeasured(&self) -> impl Iterator<Item = u64> {
         let unknown = self.assessment().members.into_iter().filter(|(_, told)| told.lag.is_none());
         unknown
             .filter(|(id, told)| told.state == State::Copying || self.errors.contains_key(id))
@@ -73,7 +73,7 @@ impl Facts {
     }
 
     /// The findings about zones. Empty without a primary, because no member is then known to be current.
-    pub fn zone_findings(&self, assessment: &Assessment) -> Vec<Finding> {
+    pub(crate) fn zone_findings(&self, assessment: &Assessment) -> Vec<Finding> {
         let state = self.zone_state(assessment);
         if self.primary.is_none() || state.members.is_empty() {
             return vec![];
@@ -83,7 +83,7 @@ impl Facts {
     }
 
     /// The health check of the zones, if the set has any.
-    pub fn zones_check(&self, assessment: &Assessment) -> Option<(Status, String)> {
+    pub(crate) fn zones_check(&self, assessment: &Assessment) -> Option<(Status, String)> {
         match self.zone_findings(assessment).first() {
             Some(finding) => Some((Status::Warn, finding.to_string())),
             None if self.layout.zones.is_empty() => None,

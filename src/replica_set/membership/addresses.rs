@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use tokio::{
     task::{JoinSet, spawn_blocking},
     time::{Instant, timeout_at},
@@ -48,7 +48,7 @@ pub(crate) async fn search(handlers: Arc<PeerHandlers>, peers: Vec<Address>) {
         let mut asked: Vec<Address> = overlooking.collect();
         if !missing.is_empty() {
             let is_taken = |at: &Address| fresh.values().any(|answered| answered.http == at.to_string());
-            let callers = handlers.node.greeting().searchers().recent();
+            let callers = handlers.node.topology().greeting().searchers().recent();
             asked.extend(candidates(&peers, &missing, &callers).filter(|at| !is_taken(at)));
         }
         let mut seen = BTreeSet::new();
@@ -98,7 +98,7 @@ async fn ask_all(
 ) -> BTreeMap<u64, Vec<Address>> {
     let (mut asked, begun) = (JoinSet::new(), Instant::now());
     for (number, at) in addresses.iter().enumerate() {
-        let hello = handlers.links.network.hello(at, &handlers.node.names().http, true);
+        let hello = handlers.links.network.hello(at, &handlers.node.log().names().http, true);
         asked.spawn(async move { (number, hello.await) });
     }
     let (mut ids, mut deadline) = (BTreeMap::new(), begun + HELLO_DEADLINE);
@@ -174,7 +174,7 @@ impl PeerHandlers {
                 let reached: Vec<&String> =
                     seen.filter(|seen| self.is_own(seen)).map(|seen| &seen.http).collect();
                 let http = reached.iter().find(|http| ***http == member.http).or(reached.first())?;
-                ((*http).clone(), self.node.names().resp.clone())
+                ((*http).clone(), self.node.log().names().resp.clone())
             } else {
                 let answered = fresh.get(&id)?;
                 (

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -12,12 +12,8 @@ use super::{
     newcomers::{argument, predecessors},
 };
 use crate::{
-    node::{
-        error::{Error, Result},
-        joins::Join,
-        operations::UNDO_AFTER,
-        role::Member,
-    },
+    error::{Error, Result},
+    node::{joins::Join, operations::UNDO_AFTER, role::Member},
     placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},

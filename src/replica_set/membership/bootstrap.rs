@@ -13,16 +13,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::identity::is_memory_only;
 use crate::{
+    error::{Error, Result},
     node::{
         Greeting,
-        error::{Error, Result},
         role::{Formed, Member, TWO_ARE_NO_SET},
     },
     placement::zone_policy::VOTERS_MIN,
@@ -37,7 +37,7 @@ const MIXED: &str = "either all nodes of a replica set have --memory-only, or no
 
 /// What a node reports about itself to nodes that form a set with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
+pub(crate) struct Hello {
     /// Random, chosen when the data directory is created.
     pub id: u64,
     /// Given by the operator, else its host and port.
@@ -79,7 +79,7 @@ type Missing = String;
 ///
 /// # Errors
 /// `InvalidArgument` for fewer than three nodes.
-pub async fn form(
+pub(crate) async fn form(
     own: Hello,
     http: &str,
     peers: &[Address],

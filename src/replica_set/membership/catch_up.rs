@@ -21,12 +21,12 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub fn new(progress: Progress) -> CatchUp {
+    pub(super) fn new(progress: Progress) -> CatchUp {
         CatchUp { progress, reached: (None, 0), bytes_done: 0, gap: None, outrun_for: 0 }
     }
 
     /// Notes the progress of a member that does not follow the log yet. Returns what holds it up.
-    pub fn observe(&mut self, id: u64, facts: &Facts) -> Option<String> {
+    pub(super) fn observe(&mut self, id: u64, facts: &Facts) -> Option<String> {
         if !facts.reports.contains_key(&id) {
             return Some("it does not answer".to_owned());
         }

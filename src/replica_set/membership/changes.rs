@@ -8,11 +8,8 @@ use tokio::{
 };
 
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        operations::Kind,
-        role::Member,
-    },
+    error::{Code, Error, Result},
+    node::{operations::Kind, role::Member},
     placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},

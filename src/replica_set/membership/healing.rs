@@ -17,13 +17,15 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::{
     UnixMillis,
-    format::file_name::LOST_DIR,
-    ledger::Ledger,
-    quarantine::{Quarantine, lock_directory},
-    vfs::{DirLock, OpenMode, Vfs, read_exact_at},
+    internal::{
+        format::file_name::LOST_DIR,
+        ledger::Ledger,
+        quarantine::{Quarantine, lock_directory},
+        vfs::{DirLock, OpenMode, Vfs, read_exact_at},
+    },
 };
 use futures_util::future::select_ok;
 use serde::{Deserialize, Serialize};
@@ -31,10 +33,11 @@ use tokio::time::timeout;
 
 use super::identity::healed_id;
 use crate::{
+    date,
+    error::{Code, Error, Result},
+    export::NewFile,
     node::{
-        Node, date,
-        error::{Code, Error, Result},
-        export::NewFile,
+        Node,
         role::{Decision, Formed, Membership},
         run_blocking,
     },
@@ -81,13 +84,13 @@ impl Healing {
     }
 
     /// The healing of a directory that its set has not added yet.
-    pub fn pending(vfs: &dyn Vfs, dir: &Path, decision: &Decision) -> Result<Option<Healing>> {
+    pub(crate) fn pending(vfs: &dyn Vfs, dir: &Path, decision: &Decision) -> Result<Option<Healing>> {
         let waiting = decision.membership.as_ref().filter(|membership| membership.set.is_none());
         waiting.map_or(Ok(None), |membership| Healing::load(vfs, dir, membership.id))
     }
 
     /// Step 3: moves the data and the ledger to `lost/`.
-    pub fn set_aside(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    pub(crate) fn set_aside(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         Quarantine::of(vfs, dir, self.damaged_id).fill().map_err(Error::from_engine)
     }
 }
@@ -109,7 +112,7 @@ pub(crate) fn open_checked(
         .map_err(Error::from_engine)?;
     let needed = State::decode(&state).ok().and_then(|state| state.covered).map_or(0, |covered| covered.last);
     let node = open()?;
-    match node.stats().durable.0 {
+    match node.storage().stats().durable.0 {
         last if last >= needed => Ok(node),
         last => Err(Error::new(
             Code::CorruptRecord,
@@ -137,7 +140,7 @@ impl<'a> DamagedMember<'a> {
     ///
     /// # Errors
     /// Returns `error` if it needs an operator.
-    pub fn of(
+    pub(crate) fn of(
         vfs: &'a dyn Vfs,
         dir: &'a Path,
         error: Error,
@@ -174,7 +177,7 @@ impl<'a> DamagedMember<'a> {
     ///
     /// # Errors
     /// The answer of each node.
-    pub async fn retire(
+    pub(crate) async fn retire(
         &mut self,
         network: &dyn Network,
         own: &str,
@@ -230,7 +233,7 @@ impl<'a> DamagedMember<'a> {
     }
 
     /// Step 2: records the healing and the new id.
-    pub fn renew(self, _: Retired, random: u64, now: UnixMillis) -> Result<()> {
+    pub(crate) fn renew(self, _: Retired, random: u64, now: UnixMillis) -> Result<()> {
         let DamagedMember { vfs, dir, id: damaged_id, file, members, _lock } = self;
         let (id, lost) = (healed_id(damaged_id, random), dir.join(LOST_DIR));
         Quarantine::of(vfs, dir, damaged_id).prepare().map_err(Error::from_engine)?;
@@ -284,8 +287,11 @@ pub(crate) async fn trim_when_voting(handlers: Arc<PeerHandlers>) {
     {
         ticks(PROMOTE_EVERY).await;
     }
-    let (vfs, dir, id) =
-        (handlers.node.storage().vfs(), handlers.node.data_dir().to_owned(), handlers.consensus.id());
+    let (vfs, dir, id) = (
+        handlers.node.storage().vfs(),
+        handlers.node.storage().data_dir().to_owned(),
+        handlers.consensus.id(),
+    );
     let trim = move || match Healing::load(&*vfs, &dir, id)? {
         Some(healing) => {
             Quarantine::of(&*vfs, &dir, healing.damaged_id).trim(&healing.file).map_err(Error::from_engine)

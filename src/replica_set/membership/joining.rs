@@ -33,7 +33,7 @@ pub(super) struct State {
 
 impl Newcomers {
     /// Whether this member is still joining.
-    pub fn has(&self, id: u64) -> bool {
+    pub(crate) fn has(&self, id: u64) -> bool {
         self.state().joins.contains_key(&id)
     }
 

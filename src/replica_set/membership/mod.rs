@@ -13,12 +13,12 @@
 
 pub(super) mod addresses;
 mod admission;
-pub mod bootstrap;
+pub(crate) mod bootstrap;
 mod catch_up;
 pub(super) mod changes;
 pub(crate) mod healing;
 pub(crate) mod identity;
 pub(super) mod joining;
 pub(super) mod newcomers;
-pub mod recover;
+pub(crate) mod recover;
 pub(super) mod rejoin;

@@ -23,8 +23,8 @@ use super::{
     identity::is_healed_from,
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
-        error::{Code, Error, Result},
         joins::Join,
         operations::{Kind, Progress, UNDO_AFTER},
         role::Member,
@@ -301,7 +301,7 @@ impl PeerHandlers {
     /// Whether a member has restarted, and loads its data. Until it has, it answers only greetings.
     async fn is_loading(&self, id: u64, facts: &Facts) -> bool {
         let Ok(address) = facts.members[&id].http.parse() else { return false };
-        let hello = self.links.network.hello(&address, &self.node.names().http, true);
+        let hello = self.links.network.hello(&address, &self.node.log().names().http, true);
         !facts.reports.contains_key(&id)
             && matches!(timeout(HELLO_DEADLINE, hello).await, Ok(Ok(hello)) if hello.id == id && hello.has_data)
     }

@@ -9,13 +9,14 @@
 use std::sync::Arc;
 
 use emberkeep_storage::{
-    Agree, Components, Lsn, OpenOptions, Position, Settings, holds_data, ledger::Ledger,
+    Components, Lsn, Settings,
+    internal::{Agree, OpenOptions, Position, holds_data, ledger::Ledger},
 };
 
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node, NodeOptions, Opening, TierSettings,
-        error::{Code, Error, Result},
         role::{Claim, Decision, Membership},
     },
     replica_set::raft,
@@ -51,7 +52,7 @@ fn open_within_memory(settings: &Settings, components: &Components) -> Result<No
 ///
 /// # Errors
 /// `InvalidArgument` if the directory does not belong to a member; `Locked`, `CorruptRecord`, `Io`.
-pub fn recover(settings: Settings, components: Components) -> Result<Position> {
+pub(crate) fn recover(settings: Settings, components: Components) -> Result<Position> {
     let (vfs, data_dir) = (components.vfs.clone(), settings.data_dir.clone());
     let decision = Decision::load(&*vfs, &data_dir)?;
     let membership = decision.membership.clone().unwrap_or_default();

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -13,7 +13,8 @@ use super::{
     identity::{is_healed_from, is_memory_only},
 };
 use crate::{
-    node::{error::Result, operations::UNDO_AFTER, role::Member},
+    error::Result,
+    node::{operations::UNDO_AFTER, role::Member},
     replica_set::{
         handlers::{PeerHandlers, unable},
         timing::{HELLO_DEADLINE, REJOIN_EVERY, ticks, undone_pause},
@@ -51,7 +52,7 @@ pub(crate) async fn replace_restarted(handlers: Arc<PeerHandlers>) {
                 let healed =
                     handlers.consensus.others().into_iter().filter(|(new, _)| is_healed_from(*new, id));
                 addresses.extend(healed.filter_map(|(_, new)| new.http.parse().ok()));
-                addresses.extend(handlers.node.greeting().searchers().recent());
+                addresses.extend(handlers.node.topology().greeting().searchers().recent());
             }
             let Some((address, new)) = find(&handlers, addresses, is_successor).await else { continue };
             if undone.get(&new.id).is_some_and(|(count, at)| at.elapsed() < undone_pause(*count)) {
@@ -107,7 +108,7 @@ async fn find(
 }
 
 async fn ask(handlers: &PeerHandlers, address: &Address) -> Option<Hello> {
-    timeout(HELLO_DEADLINE, handlers.links.network.hello(address, &handlers.node.names().http, true))
+    timeout(HELLO_DEADLINE, handlers.links.network.hello(address, &handlers.node.log().names().http, true))
         .await
         .ok()?
         .ok()

@@ -12,13 +12,16 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(super) struct Applier(mpsc::Sender<Job>);
 
 impl Applier {
-    pub fn start() -> io::Result<Applier> {
+    pub(super) fn start() -> io::Result<Applier> {
         let (jobs, taken) = mpsc::channel::<Job>();
         thread::Builder::new().name("applier".into()).spawn(move || taken.iter().for_each(|job| job()))?;
         Ok(Applier(jobs))
     }
 
-    pub async fn run(&self, work: impl FnOnce() -> Result<(), String> + Send + 'static) -> io::Result<()> {
+    pub(super) async fn run(
+        &self,
+        work: impl FnOnce() -> Result<(), String> + Send + 'static,
+    ) -> io::Result<()> {
         let (done, outcome) = oneshot::channel();
         // Without the thread the job is dropped, and `outcome` fails.
         self.0.send(Box::new(move || drop(done.send(work())))).ok();

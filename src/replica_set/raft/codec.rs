@@ -23,20 +23,20 @@ const GROUP: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 /// An entry as the ledger stores it. The frames are not copied.
-pub struct Encoded<'a> {
+pub(super) struct Encoded<'a> {
     place: ledger::Place,
     head: Vec<u8>,
     frames: &'a [u8],
 }
 
 impl Encoded<'_> {
-    pub fn borrowed(&self) -> ledger::EntryRef<'_> {
+    pub(super) fn borrowed(&self) -> ledger::EntryRef<'_> {
         ledger::EntryRef { place: self.place, parts: [&self.head, self.frames] }
     }
 }
 
 /// Encodes an entry for the ledger.
-pub fn encode_entry(entry: &Entry) -> Encoded<'_> {
+pub(super) fn encode_entry(entry: &Entry) -> Encoded<'_> {
     let head = |kind, body: &[u8]| [&[VERSION, kind], body].concat();
     let (head, frames): (_, &[u8]) = match &entry.payload {
         EntryPayload::Blank => (head(BLANK, &[]), &[]),
@@ -53,7 +53,7 @@ pub fn encode_entry(entry: &Entry) -> Encoded<'_> {
 ///
 /// # Errors
 /// `InvalidData` if a newer version wrote it, or if it is damaged.
-pub fn decode_entry(entry: &ledger::Entry) -> io::Result<Entry> {
+pub(super) fn decode_entry(entry: &ledger::Entry) -> io::Result<Entry> {
     let unknown = || invalid(format!("unknown entry in the ledger index={}", entry.place.index));
     let payload = match &*entry.bytes {
         [VERSION, BLANK] => EntryPayload::Blank,
@@ -73,7 +73,7 @@ pub fn decode_entry(entry: &ledger::Entry) -> io::Result<Entry> {
 ///
 /// # Errors
 /// As [`decode_entry`].
-pub fn groups(entries: &[ledger::Entry]) -> io::Result<Vec<Group>> {
+pub(crate) fn groups(entries: &[ledger::Entry]) -> io::Result<Vec<Group>> {
     let group = |entry| match decode_entry(entry)?.payload {
         EntryPayload::Normal(group) => Ok(Some(group)),
         _ => Ok(None),
@@ -83,7 +83,7 @@ pub fn groups(entries: &[ledger::Entry]) -> io::Result<Vec<Group>> {
 
 impl State {
     /// A version byte and JSON.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         serde_json::to_writer(&mut bytes, &format::State::from(self)).expect("writing to memory cannot fail");
         bytes
@@ -93,7 +93,7 @@ impl State {
     ///
     /// # Errors
     /// `InvalidData` if a newer version wrote it, or if it is damaged.
-    pub fn decode(bytes: &[u8]) -> io::Result<State> {
+    pub(crate) fn decode(bytes: &[u8]) -> io::Result<State> {
         match bytes {
             [] => Ok(State::default()),
             [VERSION, body @ ..] => from_json::<format::State>(body)?.try_into(),
@@ -103,12 +103,12 @@ impl State {
 }
 
 /// The position as the ledger has it.
-pub fn place(id: &LogId) -> ledger::Place {
+pub(super) fn place(id: &LogId) -> ledger::Place {
     ledger::Place { term: id.leader_id.term, index: id.index }
 }
 
 /// The position as openraft has it.
-pub fn log_id(place: ledger::Place) -> LogId {
+pub(super) fn log_id(place: ledger::Place) -> LogId {
     LogId::new(place.term.into(), place.index)
 }
 

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::histogram::Histogram;
+use emberkeep_storage::internal::histogram::Histogram;
 use futures_util::FutureExt;
 use openraft::{
     Instant as _, Raft, ReadPolicy, ServerState,
@@ -34,7 +34,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use self::{
+pub(crate) use self::{
     membership::{Progress, Suffrage, uid},
     timers::Ballot,
 };
@@ -54,7 +54,7 @@ use crate::replica_set::{
 
 /// A member of a replica set. Clones share it.
 #[derive(Clone)]
-pub struct Consensus {
+pub(crate) struct Consensus {
     pub(super) raft: Raft<Types, Machine>,
     log: Log,
     data: Shared,
@@ -103,18 +103,18 @@ struct Heard {
 
 /// When a leader sent the last message that a quorum has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lease(InstantOf<Types>);
+pub(crate) struct Lease(InstantOf<Types>);
 
 impl Lease {
     /// The time since then.
-    pub fn age(self) -> Duration {
+    pub(crate) fn age(self) -> Duration {
         self.0.elapsed()
     }
 }
 
 /// The role of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// It is the leader of this term, and may propose.
     Leader {
         /// The Raft term.
@@ -133,7 +133,7 @@ pub enum Role {
 }
 
 /// Follows the role of a member.
-pub struct Roles {
+pub(crate) struct Roles {
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
     /// Changes with the role, and on a leader not with each entry.
     server: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
@@ -143,7 +143,7 @@ pub struct Roles {
 
 /// The term of a proposal is over, or the engine has given it up. The group was not proposed and never will be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotProposed;
+pub(crate) struct NotProposed;
 
 impl Consensus {
     /// Starts a member on its open ledger. It takes part at once, if it belongs to a set.
@@ -205,7 +205,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member has stopped. Does nothing if it belongs to a set already.
-    pub async fn form(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
+    pub(crate) async fn form(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
         // A founder that crashed may have formed the set already.
         if self.raft.is_initialized().await.map_err(io::Error::other)? {
             return Ok(());
@@ -214,7 +214,7 @@ impl Consensus {
     }
 
     /// Follows the role of this member.
-    pub fn roles(&self) -> Roles {
+    pub(crate) fn roles(&self) -> Roles {
         Roles { metrics: self.raft.metrics(), server: self.raft.server_metrics(), is_over: false }
     }
 
@@ -227,7 +227,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead in this term, or the group is not wanted.
-    pub async fn propose(
+    pub(crate) async fn propose(
         &self,
         term: u64,
         group: Group,
@@ -264,19 +264,19 @@ impl Consensus {
     }
 
     /// Tells the followers at once what is committed: a client waits until they have applied it.
-    pub fn announce_commit(&self) {
+    pub(crate) fn announce_commit(&self) {
         self.awaited.send_replace(Some(Instant::now()));
     }
 
     /// Asks a quorum whether this member still leads in this term (ReadIndex). If so, an answer that was
     /// computed from committed data before the call is linearizable, whatever the clocks do.
-    pub async fn confirm(&self, term: u64) -> bool {
+    pub(crate) async fn confirm(&self, term: u64) -> bool {
         let confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
         confirmed && self.roles().now() == Role::Leader { term }
     }
 
     /// The lease of this member, if it leads in this term.
-    pub fn lease(&self, term: u64) -> Option<Lease> {
+    pub(crate) fn lease(&self, term: u64) -> Option<Lease> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
         if now.state != ServerState::Leader || now.current_term != term {
@@ -292,7 +292,7 @@ impl Consensus {
     /// The time since a quorum answered this leader. `None` if it does not lead, or is the only one that votes.
     ///
     /// openraft does not step down when it loses its quorum. The server must refuse requests after a while.
-    pub fn since_quorum(&self) -> Option<Duration> {
+    pub(crate) fn since_quorum(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
         // A single voter needs no answers, so openraft records no time.
@@ -304,18 +304,18 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member has stopped.
-    pub async fn hand_over(&self, to: u64) -> io::Result<()> {
+    pub(crate) async fn hand_over(&self, to: u64) -> io::Result<()> {
         tokio::spawn(self.clone().campaign_if_not_replaced(self.term()).boxed());
         self.raft.trigger().transfer_leader(to).await.map_err(io::Error::other)
     }
 
     /// The time since a leader sent something. `None`: none has since the start.
-    pub fn since_leader(&self) -> Option<Duration> {
+    pub(crate) fn since_leader(&self) -> Option<Duration> {
         self.heard.lock().at.map(|at| at.elapsed())
     }
 
     /// The time since this follower last had everything that was committed. `None`: never since the start.
-    pub fn since_current(&self) -> Option<Duration> {
+    pub(crate) fn since_current(&self) -> Option<Duration> {
         let applied = self.raft.metrics().borrow_watched().last_applied;
         let mut heard = self.heard.lock();
         if let Some((at, _)) = heard.committed.take_if(|(_, committed)| *committed <= applied) {
@@ -325,18 +325,18 @@ impl Consensus {
     }
 
     /// What is added to a term to get the term of an LSN: the same for all members.
-    pub fn base(&self) -> u64 {
+    pub(crate) fn base(&self) -> u64 {
         let now = self.raft.metrics().borrow_watched().membership_config.clone();
         now.nodes().map(|(_, member)| member.base).max().unwrap_or_default()
     }
 
     /// The id of this member.
-    pub fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         *self.raft.node_id()
     }
 
     /// Whether a leader is known that answers, or this member leads and a majority answers it.
-    pub fn has_leader(&self) -> bool {
+    pub(crate) fn has_leader(&self) -> bool {
         let now = self.raft.metrics().borrow_watched().clone();
         match now.state {
             ServerState::Leader => self.since_quorum().is_none_or(|silence| silence < self.timing.election),
@@ -348,12 +348,12 @@ impl Consensus {
     }
 
     /// Whether this member has taken part before this start.
-    pub fn has_history(&self) -> bool {
+    pub(crate) fn has_history(&self) -> bool {
         self.has_history
     }
 
     /// The current term.
-    pub fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         self.raft.metrics().borrow_watched().current_term
     }
 
@@ -396,7 +396,7 @@ impl Consensus {
     }
 
     /// A lower bound of the last entry that is committed and on this disk. It decreases only if the disk is restored from a copy.
-    pub fn durable_entry(&self) -> Place {
+    pub(crate) fn durable_entry(&self) -> Place {
         let flushed = self.raft.watch_log_progress().get().and_then(|flushed| flushed.last_log_id);
         let applied = self.raft.metrics().borrow_watched().last_applied;
         let (flushed, applied) = (place(flushed), place(applied));
@@ -408,14 +408,14 @@ impl Consensus {
     }
 
     /// The last entry of this member's log.
-    pub fn last_entry(&self) -> Place {
+    pub(crate) fn last_entry(&self) -> Place {
         // After a copy, the ledger is behind the data until it is purged.
         let applied = self.raft.metrics().borrow_watched().last_applied;
         place(self.log.last().max(applied))
     }
 
     /// The index of the last entry, as openraft last reported it.
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default()
     }
 
@@ -423,7 +423,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If that takes too long, or this member has stopped.
-    pub async fn wait_for(&self, index: u64, within: Duration) -> Result<(), String> {
+    pub(crate) async fn wait_for(&self, index: u64, within: Duration) -> Result<(), String> {
         let wait = self.raft.wait(Some(within));
         wait.applied_index_at_least(Some(index), "an entry").await.map(drop).map_err(|e| e.to_string())
     }
@@ -444,7 +444,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If openraft has panicked, or the ledger is closed already.
-    pub async fn stop(&self) -> io::Result<()> {
+    pub(crate) async fn stop(&self) -> io::Result<()> {
         self.log.activity().stop_waiting();
         self.raft.shutdown().await?;
         self.log.close().await
@@ -457,7 +457,7 @@ fn place(entry: Option<LogId>) -> Place {
 
 impl Roles {
     /// The role now.
-    pub fn now(&self) -> Role {
+    pub(crate) fn now(&self) -> Role {
         if self.is_over {
             return Role::Stopped { cause: "consensus has failed on this node".into() };
         }
@@ -473,7 +473,7 @@ impl Roles {
     }
 
     /// Waits for a role that is not this one.
-    pub async fn after(&mut self, old: &Role) -> Role {
+    pub(crate) async fn after(&mut self, old: &Role) -> Role {
         let mut is_announced = true;
         loop {
             drop(self.metrics.borrow_and_update());
@@ -492,7 +492,7 @@ impl Roles {
     }
 
     /// Waits until anything changes in Raft.
-    pub async fn news(&mut self) {
+    pub(crate) async fn news(&mut self) {
         self.is_over = self.metrics.changed().await.is_err();
     }
 }

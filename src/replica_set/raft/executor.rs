@@ -12,7 +12,7 @@ use tokio::{
 const THREAD_NAME: &str = "raft";
 
 /// The runtime of a member. Dropping it ends all tasks, without waiting.
-pub struct Executor {
+pub(crate) struct Executor {
     handle: Handle,
     _stop: oneshot::Sender<()>,
 }
@@ -22,7 +22,7 @@ impl Executor {
     ///
     /// # Errors
     /// If the system refuses the thread.
-    pub fn start(has_sockets: bool) -> io::Result<Executor> {
+    pub(crate) fn start(has_sockets: bool) -> io::Result<Executor> {
         let mut builder = Builder::new_current_thread();
         if has_sockets {
             builder.enable_io();
@@ -37,7 +37,7 @@ impl Executor {
     }
 
     /// Spawns tasks.
-    pub fn handle(&self) -> &Handle {
+    pub(crate) fn handle(&self) -> &Handle {
         &self.handle
     }
 }

@@ -1,11 +1,11 @@
 //! What [`Log`](crate::replica_set::raft::log::Log) needs from the disk.
 
-pub use emberkeep_storage::ledger::{Entry, EntryRef, Found, Place};
-use emberkeep_storage::{Result, ledger};
+pub(crate) use emberkeep_storage::internal::ledger::{Entry, EntryRef, Found, Place};
+use emberkeep_storage::{Result, internal::ledger};
 
 /// A ledger. All calls block, and their effect is durable when they return. After an error other than `DiskFull`
 /// every later call fails.
-pub trait Ledger: Send + 'static {
+pub(crate) trait Ledger: Send + 'static {
     /// Whether this ledger stores anything. If not, an append is complete at once.
     fn is_stored(&self) -> bool {
         true
@@ -70,7 +70,7 @@ impl Ledger for ledger::Ledger {
 }
 
 /// The ledger of a member without a disk. Only a restart would read it, and that makes the node a new member.
-pub struct NoLedger;
+pub(crate) struct NoLedger;
 
 impl Ledger for NoLedger {
     fn is_stored(&self) -> bool {

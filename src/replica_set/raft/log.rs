@@ -6,7 +6,7 @@
 //! called. When `save_vote` returns, the vote and all earlier appends are durable: a vote is granted on the
 //! strength of the local log, so a power cut must not shorten that log afterwards.
 //!
-//! Not here: the writing (`writer`), and the files (`emberkeep_storage::ledger`).
+//! Not here: the writing (`writer`), and the files (`emberkeep_storage::internal::ledger`).
 
 use std::{
     collections::VecDeque,
@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, mpsc},
 };
 
-use emberkeep_storage::{Lsn, ledger::LONG_WRITE_BYTES};
+use emberkeep_storage::{Lsn, internal::ledger::LONG_WRITE_BYTES};
 use openraft::{
     EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
@@ -41,7 +41,7 @@ pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
 
 /// The log of a member. Clones share it.
 #[derive(Clone)]
-pub struct Log {
+pub(crate) struct Log {
     kept: Arc<Mutex<Kept>>,
     commands: mpsc::Sender<Command>,
     activity: Arc<Activity>,
@@ -52,13 +52,13 @@ pub struct Log {
 
 /// Reads the log.
 #[derive(Clone)]
-pub struct Reader {
+pub(crate) struct Reader {
     kept: Arc<Mutex<Kept>>,
 }
 
 /// What a member lacks that this one has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lag {
+pub(crate) struct Lag {
     /// How many changes.
     pub frames: u64,
     /// Their size.
@@ -104,7 +104,7 @@ impl Log {
     /// # Errors
     /// `InvalidData` if a newer version wrote it, or if it is damaged; an error of the system if it has no
     /// thread left.
-    pub fn new(ledger: impl Ledger, found: Found) -> io::Result<Log> {
+    pub(crate) fn new(ledger: impl Ledger, found: Found) -> io::Result<Log> {
         let state = State::decode(&found.state)?;
         let purged = found.purged.map(log_id);
         // The covered position is saved before a purge. If it is older, the data may lack purged entries.
@@ -176,7 +176,7 @@ impl Log {
     }
 
     /// Bytes of the entries that are kept in memory.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.kept().bytes
     }
 
@@ -197,7 +197,7 @@ impl Log {
     }
 
     /// The index up to which entries must be purged to keep at most this many bytes. `None` if nothing must.
-    pub fn index_before(&self, bytes: u64) -> Option<u64> {
+    pub(crate) fn index_before(&self, bytes: u64) -> Option<u64> {
         let kept = self.kept();
         let mut left = kept.bytes;
         let fits = kept.entries.iter().position(|entry| {
@@ -211,7 +211,7 @@ impl Log {
 
     /// The last frame of a member whose log ends at this index, and what it lacks. `None`: entries were purged that it needs, so
     /// it copies the data.
-    pub fn lag_behind(&self, index: u64) -> Option<(Lsn, Lag)> {
+    pub(crate) fn lag_behind(&self, index: u64) -> Option<(Lsn, Lag)> {
         let kept = self.kept();
         if kept.purged.is_some_and(|purged| index < purged.index) {
             return None;
@@ -237,12 +237,12 @@ impl Log {
     }
 
     /// Follows the groups that are appended.
-    pub fn appended(&self) -> watch::Receiver<Appended> {
+    pub(crate) fn appended(&self) -> watch::Receiver<Appended> {
         self.appended.subscribe()
     }
 
     /// The position up to which the data are known to be durable.
-    pub fn covered(&self) -> Option<Covered> {
+    pub(crate) fn covered(&self) -> Option<Covered> {
         self.kept().state.covered.clone()
     }
 
@@ -251,7 +251,7 @@ impl Log {
     ///
     /// # Errors
     /// Of the ledger.
-    pub async fn save_covered(&self, covered: Covered) -> io::Result<()> {
+    pub(crate) async fn save_covered(&self, covered: Covered) -> io::Result<()> {
         self.ask(|done| Command::Covered(Box::new(covered.clone()), done)).await?;
         newer(&mut self.kept().state.covered, covered);
         Ok(())
@@ -261,7 +261,7 @@ impl Log {
     ///
     /// # Errors
     /// `BrokenPipe` if it is closed already.
-    pub async fn close(&self) -> io::Result<()> {
+    pub(crate) async fn close(&self) -> io::Result<()> {
         self.activity().stop_waiting();
         self.ask(Command::Close).await
     }

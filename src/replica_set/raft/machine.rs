@@ -45,7 +45,7 @@ use super::{
 
 /// The time, as a member knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Time {
+pub(crate) struct Time {
     /// Milliseconds since 1970.
     pub now: u64,
     /// It comes from a primary, not from the clock of this machine.
@@ -53,7 +53,7 @@ pub struct Time {
 }
 
 /// The replicated data. Calls may block unless stated otherwise.
-pub trait Data: Send + Sync + 'static {
+pub(crate) trait Data: Send + Sync + 'static {
     /// Applies committed groups that the engine does not write itself. Skips frames that are already there:
     /// after a start the last groups are applied again.
     ///
@@ -98,14 +98,14 @@ pub trait Data: Send + Sync + 'static {
 
 /// The data, and the lock that separates `apply` from `catch_up`.
 #[derive(Clone)]
-pub struct Shared {
+pub(crate) struct Shared {
     data: Arc<dyn Data>,
     turn: Arc<Mutex<()>>,
 }
 
 impl Shared {
     /// Shares the data.
-    pub fn new(data: Arc<dyn Data>) -> Shared {
+    pub(crate) fn new(data: Arc<dyn Data>) -> Shared {
         Shared { data, turn: Arc::default() }
     }
 
@@ -113,7 +113,7 @@ impl Shared {
     ///
     /// # Errors
     /// The cause.
-    pub async fn catch_up(&self, source: Source) -> io::Result<()> {
+    pub(crate) async fn catch_up(&self, source: Source) -> io::Result<()> {
         self.run(move |shared| {
             let _turn = shared.turn.lock().map_err(|_| "an earlier call has panicked")?;
             shared.data.catch_up(&source.member, source.last)
@@ -127,12 +127,12 @@ impl Shared {
     }
 
     /// See [`Data::time`].
-    pub fn time(&self) -> Time {
+    pub(crate) fn time(&self) -> Time {
         self.data.time()
     }
 
     /// See [`Data::set_time`].
-    pub fn set_time(&self, reported: u64, age_max: Duration) {
+    pub(crate) fn set_time(&self, reported: u64, age_max: Duration) {
         self.data.set_time(reported, age_max);
     }
 
@@ -156,7 +156,7 @@ impl Shared {
 }
 
 /// The state machine of openraft.
-pub struct Machine {
+pub(crate) struct Machine {
     applier: Applier,
     data: Shared,
     log: Log,
@@ -171,7 +171,7 @@ impl Machine {
     ///
     /// # Errors
     /// `InvalidData` if the data lack frames that the ledger has purged.
-    pub fn new(data: Shared, log: Log, me: Member) -> io::Result<Machine> {
+    pub(crate) fn new(data: Shared, log: Log, me: Member) -> io::Result<Machine> {
         let covered = log.covered();
         let (need, last) = (covered.as_ref().map_or(0, |covered| covered.last), data.data.last());
         if last < need {
@@ -258,7 +258,7 @@ impl RaftStateMachine<Types> for Machine {
 }
 
 /// Syncs the data and saves the position.
-pub struct Builder {
+pub(crate) struct Builder {
     data: Shared,
     log: Log,
     me: Member,

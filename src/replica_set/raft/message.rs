@@ -37,7 +37,7 @@ const USUAL_HEAD_LEN: usize = 512;
 
 /// A request to another member.
 #[derive(Clone, Debug)]
-pub enum Request {
+pub(crate) enum Request {
     /// Entries of the leader, or none: a heartbeat.
     Append(AppendEntriesRequest<Types>),
     /// Asks whether a vote would be granted, without an election.
@@ -54,7 +54,7 @@ pub enum Request {
 
 /// The answers, in the same order.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub(crate) enum Answer {
     Append(AppendReply),
     PreVote(VoteResponse<Types>),
     Vote(VoteResponse<Types>),
@@ -67,7 +67,7 @@ pub enum Answer {
 
 impl Request {
     /// Encodes the message.
-    pub fn encode(&self) -> Body {
+    pub(crate) fn encode(&self) -> Body {
         let rest: Vec<_> =
             self.entries().iter().filter_map(group).map(|group| group.frames.clone()).collect();
         let lens: Vec<_> = rest.iter().map(Bytes::len).collect();
@@ -78,7 +78,7 @@ impl Request {
     ///
     /// # Errors
     /// `InvalidData` if it is malformed, or its terms or indexes are impossible.
-    pub fn decode(bytes: impl Into<Bytes>) -> io::Result<Request> {
+    pub(crate) fn decode(bytes: impl Into<Bytes>) -> io::Result<Request> {
         let bytes = bytes.into();
         let ((lens, head), mut frames): ((Vec<usize>, _), _) = decode(&bytes)?;
         let mut request = Request::from_head(head)?;
@@ -159,7 +159,7 @@ impl Request {
 
 impl Answer {
     /// Encodes the answer.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let head = match self {
             Answer::Append(answer) => wire::Answer::Append(answer.into()),
             Answer::PreVote(answer) => wire::Answer::PreVote(answer.into()),
@@ -176,7 +176,7 @@ impl Answer {
     ///
     /// # Errors
     /// `InvalidData` if it is malformed.
-    pub fn decode(bytes: &[u8]) -> io::Result<Answer> {
+    pub(crate) fn decode(bytes: &[u8]) -> io::Result<Answer> {
         Ok(match decode(bytes)?.0 {
             wire::Answer::Append(answer) => Answer::Append(answer.into()),
             wire::Answer::PreVote(answer) => Answer::PreVote(answer.into()),

@@ -19,23 +19,23 @@
 
 mod applier;
 mod codec;
-pub mod consensus;
+pub(super) mod consensus;
 mod executor;
 mod format;
-pub mod ledger;
-pub mod log;
-pub mod machine;
-pub mod message;
+pub(super) mod ledger;
+pub(super) mod log;
+pub(super) mod machine;
+pub(super) mod message;
 mod pacing;
-pub mod peer;
+pub(super) mod peer;
 #[cfg(test)]
 mod tests;
-pub mod types;
+pub(super) mod types;
 mod window;
 mod wire;
 mod writer;
 
-pub use self::{
+pub(super) use self::{
     codec::groups,
     consensus::{Ballot, Consensus, Progress, Role, Roles, Suffrage, uid},
     executor::Executor,

@@ -59,7 +59,7 @@ pub(super) struct Paced<S> {
 }
 
 impl<S: Stream<Item = Append> + Unpin> Paced<S> {
-    pub fn new(requests: S, demand: Demand) -> Paced<S> {
+    pub(super) fn new(requests: S, demand: Demand) -> Paced<S> {
         Paced {
             requests: requests.fuse(),
             demand,
@@ -72,14 +72,14 @@ impl<S: Stream<Item = Append> + Unpin> Paced<S> {
     }
 
     /// The next request to send, once the previous one is answered. The answer also covers the requests that were skipped.
-    pub async fn next(&mut self) -> Option<Append> {
+    pub(super) async fn next(&mut self) -> Option<Append> {
         self.let_entries_gather().await;
         let request = self.next_due().await?;
         Some(self.note_sent(request))
     }
 
     /// The next request of openraft, while earlier ones are in flight. A held commit would overtake their entries.
-    pub async fn next_ahead(&mut self) -> Option<Append> {
+    pub(super) async fn next_ahead(&mut self) -> Option<Append> {
         self.let_entries_gather().await;
         let request = self.requests.next().await?;
         let request = self.hold_commit(request);
@@ -171,11 +171,11 @@ pub(super) mod tests {
     use super::*;
     use crate::replica_set::raft::types::{Entry, Vote};
 
-    pub fn id(index: u64) -> LogId {
+    pub(crate) fn id(index: u64) -> LogId {
         LogId::new(1.into(), index)
     }
 
-    pub fn append(prev: u64, last: u64, commit: u64) -> Append {
+    pub(crate) fn append(prev: u64, last: u64, commit: u64) -> Append {
         let entries =
             (prev + 1..=last).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank });
         Append {
@@ -193,7 +193,7 @@ pub(super) mod tests {
     }
 
     /// The other ends of a [`Demand`]. At first one client waits for a quorum.
-    pub struct Clients {
+    pub(crate) struct Clients {
         followers: watch::Sender<Option<Instant>>,
         quorum_waits: watch::Sender<usize>,
         applied: Arc<AtomicU64>,

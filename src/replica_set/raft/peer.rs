@@ -43,7 +43,7 @@ use crate::{
 
 /// What a message carries. Messages of one kind never wait for those of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MessageClass {
+pub(crate) enum MessageClass {
     /// A heartbeat, a vote or a question, which fails after this time.
     Signal(Duration),
     /// Entries. They take as long as the link and the disk need, and fail only for lack of progress.
@@ -55,10 +55,10 @@ pub enum MessageClass {
 type Append = AppendEntriesRequest<Types>;
 
 /// A future with the answer.
-pub type Reply = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send>>;
+pub(crate) type Reply = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send>>;
 
 /// Sends requests to other members and returns their answers.
-pub trait Transport: Send + Sync + 'static {
+pub(crate) trait Transport: Send + Sync + 'static {
     /// Sends a request to the member with this id and address, where [`Consensus::answer`](crate::replica_set::raft::Consensus::answer)
     /// handles it.
     fn send(&self, to: (u64, &Member), request: Body, class: MessageClass) -> Reply;
@@ -75,14 +75,14 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 /// Makes the [`Peer`]s.
-pub struct Peers {
+pub(crate) struct Peers {
     pub transport: Arc<dyn Transport>,
     pub log: Log,
     pub(super) demand: Demand,
 }
 
 /// One other member.
-pub struct Peer {
+pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
     log: Log,
     demand: Demand,

@@ -9,7 +9,7 @@ use openraft::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use crate::node::role::Member;
+pub(crate) use crate::node::role::Member;
 use crate::replica_set::timing::Timing;
 
 /// The frames of one commit group: what one Raft entry carries.
@@ -35,7 +35,7 @@ impl std::fmt::Display for Group {
 
 /// The last group that was appended: its Raft term and its last LSN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Appended {
+pub(crate) struct Appended {
     /// The Raft term.
     pub term: u64,
     /// The LSN of the last frame.
@@ -62,7 +62,7 @@ pub(super) fn memory_of(entry: &Entry) -> u64 {
 
 /// The content of a snapshot: no data, only which member has them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Source {
+pub(crate) struct Source {
     /// The LSN up to which the data of `member` are durable.
     pub last: u64,
     /// The member that has the data.
@@ -82,19 +82,19 @@ openraft::declare_raft_types!(
 );
 
 /// The position of an entry: term and index.
-pub type LogId = openraft::type_config::alias::LogIdOf<Types>;
+pub(crate) type LogId = openraft::type_config::alias::LogIdOf<Types>;
 /// An entry of the Raft log.
-pub type Entry = openraft::type_config::alias::EntryOf<Types>;
+pub(crate) type Entry = openraft::type_config::alias::EntryOf<Types>;
 /// A vote in an election.
-pub type Vote = openraft::type_config::alias::VoteOf<Types>;
+pub(crate) type Vote = openraft::type_config::alias::VoteOf<Types>;
 /// The voters and the learners.
-pub type Membership = openraft::Membership<u64, Member>;
+pub(crate) type Membership = openraft::Membership<u64, Member>;
 /// The position and the members that a snapshot covers.
-pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
+pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
 /// The reply of a follower to entries or a heartbeat. Unlike openraft's result, it does not repeat the positions of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AppendReply {
+pub(crate) enum AppendReply {
     /// The follower's log is durable up to the last entry of the request, or its `prev_log_id` if it has no entries.
     Success,
     /// The follower's log is durable up to this entry only.
@@ -171,7 +171,7 @@ pub(crate) fn config(timing: Timing) -> Arc<Config> {
 
 /// What the ledger keeps besides entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct State {
+pub(crate) struct State {
     /// The last vote.
     pub vote: Option<Vote>,
     /// The position up to which the data are known to be durable.
@@ -180,7 +180,7 @@ pub struct State {
 
 /// A position in the Raft log up to which the data are durable in the engine's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Covered {
+pub(crate) struct Covered {
     /// The position, and the members at that position.
     pub meta: SnapshotMeta,
     /// The last durable frame at that time. At a start the engine's log must reach at least up to here.

@@ -27,17 +27,17 @@ pub(super) type Answered = Result<AppendReply, RPCError<Types>>;
 
 /// How many messages with entries may be in flight to a follower, and how far apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Window {
+pub(crate) struct Window {
     messages: usize,
     spacing: Duration,
 }
 
 impl Window {
     /// Each message waits for the answer to the one before.
-    pub const ONE: Window = Window { messages: 1, spacing: Duration::ZERO };
+    pub(crate) const ONE: Window = Window { messages: 1, spacing: Duration::ZERO };
 
     /// A follower syncs one message at a time. Messages beyond those that fit into a round trip would queue, and not share a sync.
-    pub fn of(round_trip: Duration, sync: Duration) -> Window {
+    pub(crate) fn of(round_trip: Duration, sync: Duration) -> Window {
         match (round_trip.as_micros() / (sync + MESSAGE_TIME).as_micros()).min(PER_ROUND_TRIP_MAX) as u32 {
             0 => Window::ONE,
             // One more message is sent while the oldest is synced.
@@ -86,7 +86,7 @@ pub(super) struct Pipeline<S, F: Follower> {
 }
 
 impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
-    pub fn new(follower: F, requests: Paced<S>) -> Self {
+    pub(super) fn new(follower: F, requests: Paced<S>) -> Self {
         let (sent, answers) = Default::default();
         Pipeline {
             follower,
@@ -100,7 +100,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Pipeline<S, F> {
     }
 
     /// Sends requests until the oldest one is answered. `None` ends the stream.
-    pub async fn next(&mut self) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
+    pub(super) async fn next(&mut self) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         if self.is_over {
             return None;
         }

@@ -13,7 +13,10 @@ use std::{
     thread,
 };
 
-use emberkeep_storage::{Error, Result, histogram::Histogram, ledger::LONG_WRITE_BYTES};
+use emberkeep_storage::{
+    Error, Result,
+    internal::{histogram::Histogram, ledger::LONG_WRITE_BYTES},
+};
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 

@@ -39,7 +39,8 @@ use std::{
 
 use emberkeep_lockstep::{elapsed, with_label};
 use emberkeep_storage::{
-    AckBarrier, Cursor, DataSet, Engine, Key, Write, inner::random::Random, sim::choice::Choice,
+    AckBarrier, Cursor, Engine, Key, Write,
+    internal::{DataSet, random::Random, sim::choice::Choice},
 };
 
 use self::{
@@ -250,7 +251,7 @@ impl Set {
             return Err(broken.clone());
         }
         for (at, member) in &wires.running {
-            if let Some(cause) = member.node.stats().halted {
+            if let Some(cause) = member.node.storage().stats().halted {
                 return Err(Violation::Stopped.because(format!("member {at} has stopped: {cause}")));
             }
         }

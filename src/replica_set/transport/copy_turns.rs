@@ -13,7 +13,7 @@ pub(super) struct CopyTurns(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>
 
 impl CopyTurns {
     /// Runs a copy after the earlier ones of its zone. `None` if its member `is_silent`, which must not hold up the others.
-    pub fn take<C: Future, S: Fn() -> bool>(
+    pub(super) fn take<C: Future, S: Fn() -> bool>(
         &self,
         zone: String,
         copy: C,

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
     sync::{mpsc, oneshot},

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -99,7 +99,7 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    pub fn new(key: Option<PeerKey>) -> Sockets {
+    pub(crate) fn new(key: Option<PeerKey>) -> Sockets {
         Sockets { key, links: Mutex::default() }
     }
 
@@ -167,33 +167,33 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub fn new(network: Arc<dyn Network>, data: Arc<EngineData>, timing: Timing) -> Links {
+    pub(crate) fn new(network: Arc<dyn Network>, data: Arc<EngineData>, timing: Timing) -> Links {
         let (found, is_fenced, copy_turns) = Default::default();
         Links { network, reports: Arc::new(Reports::new(timing)), data, timing, found, is_fenced, copy_turns }
     }
 
     /// Ends all messages of Raft from and to this process.
-    pub fn fence(&self) {
+    pub(crate) fn fence(&self) {
         self.is_fenced.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         self.is_fenced.load(Ordering::Relaxed)
     }
 
     /// The address at which a member is called.
-    pub fn address(&self, id: u64, member: &Member) -> String {
+    pub(crate) fn address(&self, id: u64, member: &Member) -> String {
         self.found.lock().get(&id).unwrap_or(&member.http).clone()
     }
 
     /// Calls a member at this address from now on.
-    pub fn found(&self, id: u64, at: &Address) {
+    pub(crate) fn found(&self, id: u64, at: &Address) {
         self.found.lock().insert(id, at.to_string());
     }
 
     /// Sends a request. After a timeout the connection is replaced: TCP waits ever longer before it sends lost data again, and
     /// would still be waiting when the network is back.
-    pub fn call(
+    pub(crate) fn call(
         &self,
         (id, to): (u64, &Member),
         lane: Lane,

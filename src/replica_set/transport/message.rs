@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
-use emberkeep_storage::allocator::reserve_resident;
+use emberkeep_storage::internal::allocator::reserve_resident;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -30,14 +30,14 @@ use crate::replica_set::timing::MESSAGE_SILENCE_MAX;
 
 /// The name and version of this layout, in the `Upgrade` header. A release with a newer one offers both, and uses the one that
 /// the reply names. Unknown fields are ignored, and unknown requests are refused.
-pub const PROTOCOL: &str = "emberkeep-set/1";
+pub(crate) const PROTOCOL: &str = "emberkeep-set/1";
 /// The longest body: two values of the maximum length, and some overhead.
-pub const BODY_LEN_MAX: usize = (1 << 30) + (1 << 20);
+pub(crate) const BODY_LEN_MAX: usize = (1 << 30) + (1 << 20);
 
 /// The status of an answer whose body is the result.
-pub const ANSWERED: u8 = 0;
+pub(crate) const ANSWERED: u8 = 0;
 /// The status of an answer whose body is an error text.
-pub const REFUSED: u8 = 1;
+pub(crate) const REFUSED: u8 = 1;
 
 const HEAD_LEN: usize = 13;
 const COMPRESSED: u32 = 1 << 31;
@@ -58,7 +58,7 @@ pub(crate) struct Message {
 }
 
 /// The memory that all long messages share: enough for the longest one.
-pub fn memory() -> Arc<Semaphore> {
+pub(crate) fn memory() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(BODY_LEN_MAX / LONG))
 }
 

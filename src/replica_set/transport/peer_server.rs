@@ -6,7 +6,7 @@
 use std::{fmt, io, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
@@ -18,19 +18,19 @@ use super::{
     message,
     message::{ANSWERED, Message, REFUSED},
 };
-use crate::node::{self, error::Error, export::ExportName};
+use crate::{error::Error, export::ExportName};
 
 /// One thread may be busy with a long request: freeing 256 MiB alone took 150 ms. Heartbeats then use the other one.
 const THREADS: usize = 2;
 
 /// Ends with the answer to a request, or with the text of an error.
-pub type Answering<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send + 'a>>;
+pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send + 'a>>;
 
 /// A change of the members, or why it was not made.
-pub type Changing<'a> = Pin<Box<dyn Future<Output = node::error::Result<()>> + Send + 'a>>;
+pub(crate) type Changing<'a> = Pin<Box<dyn Future<Output = crate::error::Result<()>> + Send + 'a>>;
 
 /// What a member reports, in JSON.
-pub type Reporting<'a> = Pin<Box<dyn Future<Output = serde_json::Value> + Send + 'a>>;
+pub(crate) type Reporting<'a> = Pin<Box<dyn Future<Output = serde_json::Value> + Send + 'a>>;
 
 /// Answers the requests of a connection.
 pub trait Respond: Send + Sync + 'static {
@@ -202,7 +202,7 @@ impl fmt::Debug for Members {
 ///
 /// # Errors
 /// Always: why the connection has ended.
-pub async fn answer_all(
+pub(crate) async fn answer_all(
     io: impl AsyncRead + AsyncWrite + Unpin,
     answer: &dyn Respond,
     memory: &Arc<Semaphore>,

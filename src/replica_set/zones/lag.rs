@@ -23,7 +23,7 @@ struct Measured {
 
 impl LastLags {
     /// Takes the lag of each member, where it is known.
-    pub fn note(&self, lags: &BTreeMap<u64, Option<Lag>>, stats: &Stats) {
+    pub(crate) fn note(&self, lags: &BTreeMap<u64, Option<Lag>>, stats: &Stats) {
         let mut last = self.0.lock();
         let (at, lsn, log_bytes) = (Instant::now(), stats.appended, stats.log_bytes);
         last.retain(|id, _| lags.contains_key(id));
@@ -34,7 +34,7 @@ impl LastLags {
 
     /// Counts all data as the lag of members whose position this process has never known. Its alerts would otherwise end with a
     /// restart.
-    pub fn assume_worst(&self, ids: impl Iterator<Item = u64>, uptime: Duration, stats: &Stats) {
+    pub(crate) fn assume_worst(&self, ids: impl Iterator<Item = u64>, uptime: Duration, stats: &Stats) {
         let mut last = self.0.lock();
         let (at, lsn, log_bytes) = (Instant::now(), stats.appended, stats.log_bytes);
         let lag = Lag { frames: 1, bytes: stats.bytes, ms: uptime.as_millis() as u64 };
@@ -43,7 +43,7 @@ impl LastLags {
         }
     }
 
-    pub fn extrapolated(&self, stats: &Stats) -> BTreeMap<u64, Lag> {
+    pub(crate) fn extrapolated(&self, stats: &Stats) -> BTreeMap<u64, Lag> {
         let now = |Measured { lag, at, lsn, log_bytes }: &Measured| Lag {
             // LSNs jump between terms.
             frames: lag.frames

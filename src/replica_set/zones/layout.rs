@@ -21,7 +21,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub fn of(topology: &Topology, consensus: &Consensus, reports: &Reports) -> Layout {
+    pub(crate) fn of(topology: &Topology, consensus: &Consensus, reports: &Reports) -> Layout {
         let stored = topology.stored_zones();
         let zone_of = |id: u64| {
             let reported =
@@ -37,16 +37,16 @@ impl Layout {
     }
 
     /// Whether the lead may stay with this member.
-    pub fn lets_lead(&self, id: u64) -> bool {
+    pub(crate) fn lets_lead(&self, id: u64) -> bool {
         self.policy.lets_lead(self.zones.get(&id))
     }
 
     /// Lower for a better primary.
-    pub fn rank(&self, id: u64) -> (bool, bool) {
+    pub(crate) fn rank(&self, id: u64) -> (bool, bool) {
         (self.remote.contains(&id), !self.lets_lead(id))
     }
 
-    pub fn suffrage(&self, id: u64, reports: &Reports) -> Suffrage {
+    pub(crate) fn suffrage(&self, id: u64, reports: &Reports) -> Suffrage {
         if self.policy.revision == 0 {
             Suffrage::Universal
         } else if !self.remote.contains(&id) {

@@ -29,11 +29,11 @@ struct Switch {
 }
 
 impl Reporter {
-    pub fn new(revision: u64) -> Reporter {
+    pub(super) fn new(revision: u64) -> Reporter {
         Reporter { reached: revision, recovery: None, switch: None }
     }
 
-    pub fn follow_recovery(&mut self, handlers: &PeerHandlers) {
+    pub(super) fn follow_recovery(&mut self, handlers: &PeerHandlers) {
         let node = &handlers.node;
         let problem = if handlers.is_stopped_for_recovery() {
             "it has stopped, and waits for the next step"
@@ -62,7 +62,7 @@ impl Reporter {
         }
     }
 
-    pub fn follow_switch(&mut self, handlers: &PeerHandlers, facts: &Facts) {
+    pub(super) fn follow_switch(&mut self, handlers: &PeerHandlers, facts: &Facts) {
         let (layout, voters) = (&facts.layout, facts.voters.len());
         let (policy, revision) = (&layout.policy, layout.policy.revision);
         if facts.primary.is_some_and(|primary| layout.lets_lead(primary)) {

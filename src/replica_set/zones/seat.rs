@@ -3,12 +3,12 @@
 //! The acceptance is stored first, because the old set may lack the tail. The ledger goes only when the log has that tail. After a
 //! crash, the next startup repeats what is left.
 
-use emberkeep_storage::{Lsn, ledger::Ledger};
+use emberkeep_storage::{Lsn, internal::ledger::Ledger};
 
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
-        error::{Code, Error, Result},
         recovery::{Proposal, RecoveryPlan, Tail},
     },
     replica_set::raft,
@@ -20,7 +20,7 @@ use crate::{
 /// If the data directory cannot be read or written.
 pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: Option<u64>) -> Result<()> {
     let (engine, tail) = (node.engine(), read_tail(node).await?);
-    let end = tail.last.map_or(node.stats().appended, |(lsn, _)| lsn);
+    let end = tail.last.map_or(node.storage().stats().appended, |(lsn, _)| lsn);
     let kept = founded_at.map_or(end, Lsn);
     let plan = RecoveryPlan { lsn: kept.0, ..proposal.plan.clone() };
     node.topology().store_proposal(Proposal { plan: plan.clone(), is_accepted: true, ..proposal.clone() })?;
@@ -29,7 +29,7 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
         engine.follow(&tail.frames).map_err(Error::from_engine)?;
     }
     engine.sync_log().map_err(Error::from_engine)?;
-    Proposal::change_role(&plan, &*node.storage().vfs(), node.data_dir())
+    Proposal::change_role(&plan, &*node.storage().vfs(), node.storage().data_dir())
 }
 
 /// Whether the ledger has ever had an entry. Raft must not run yet.
@@ -37,10 +37,11 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
 /// # Errors
 /// If the data directory cannot be read or written.
 pub(crate) fn has_formed(node: &Node) -> Result<bool> {
-    if !Ledger::exists(&*node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)? {
+    if !Ledger::exists(&*node.storage().vfs(), node.storage().data_dir()).map_err(Error::from_engine)? {
         return Ok(false);
     }
-    let (_, found) = Ledger::open(node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
+    let (_, found) =
+        Ledger::open(node.storage().vfs(), node.storage().data_dir()).map_err(Error::from_engine)?;
     Ok(!found.entries.is_empty() || found.purged.is_some())
 }
 
@@ -49,7 +50,8 @@ async fn read_tail(node: &Node) -> Result<Tail> {
     if node.engine().count(0).is_err() {
         return Ok(Tail::default());
     }
-    let (_, found) = Ledger::open(node.storage().vfs(), node.data_dir()).map_err(Error::from_engine)?;
+    let (_, found) =
+        Ledger::open(node.storage().vfs(), node.storage().data_dir()).map_err(Error::from_engine)?;
     let groups = raft::groups(&found.entries)
         .map_err(|e| Error::new(Code::CorruptRecord, format!("the ledger cannot be read: {e}")))?;
     Tail::of(node.engine(), groups.into_iter().map(|group| group.frames).collect()).await

@@ -21,7 +21,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
         Steering { followed: handlers.node.topology().stored_zones().policy.revision, ..Steering::default() };
     let mut reporter = Reporter::new(steering.followed);
     // The length of the log in the last two rounds, which is how old a report can be.
-    let mut log_bytes = [handlers.node.stats().log_bytes; 2];
+    let mut log_bytes = [handlers.node.storage().stats().log_bytes; 2];
     loop {
         reporter.follow_recovery(&handlers);
         ticks(REPORT_EVERY).await;
@@ -30,7 +30,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
         if handlers.is_primary() && zones != stored.members {
             let node = handlers.node.clone();
             if let Err(error) = run_blocking(move || {
-                node.topology().store_member_zones(zones).map(|stored| node.request(stored))
+                node.topology().store_member_zones(zones).map(|stored| node.log().request(stored))
             })
             .await
             {
@@ -38,7 +38,7 @@ pub(crate) async fn steer(handlers: Arc<PeerHandlers>) {
             }
         }
         // The stats precede the facts, so the lag may count a concurrent write twice, but never misses it.
-        let (stats, reported_at) = (handlers.node.stats(), log_bytes[0]);
+        let (stats, reported_at) = (handlers.node.storage().stats(), log_bytes[0]);
         log_bytes = [log_bytes[1], stats.log_bytes];
         if !has_zones {
             continue;

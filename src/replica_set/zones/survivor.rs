@@ -20,9 +20,9 @@ use tokio::{
 };
 
 use crate::{
+    error::{Error, Result},
     node::{
         Node,
-        error::{Error, Result},
         recovery::{Proposal, RecoveryPlan, RecoveryStep, Survivor, Tail},
         replication::show_id,
         role::origin::{Origin, SUPERSEDED},
@@ -118,9 +118,9 @@ impl PeerHandlers {
                 Some("it has no disk: export its data instead".to_owned())
             }
             Err(error) => Some(error.to_string()),
-            Ok(_) => node.stats().halted,
+            Ok(_) => node.storage().stats().halted,
         };
-        let groups = self.consensus.groups_after(node.stats().appended);
+        let groups = self.consensus.groups_after(node.storage().stats().appended);
         // The log of a primary may wait for a quorum.
         let tail = match groups.is_empty() || defect.is_some() || self.is_primary() {
             true => Tail::default(),
@@ -144,7 +144,7 @@ impl PeerHandlers {
             is_stopped: self.is_stopped_for_recovery(),
             is_loading: defect.is_some() && (self.data.is_copying() || self.data.is_resigning()),
             defect,
-            lsn: node.stats().appended.0,
+            lsn: node.storage().stats().appended.0,
             tail_lsn: tail.last.map(|(lsn, _)| lsn.0),
             last_term: self.consensus.last_entry().term,
             last_write_ms: engine.moment().to_system(last_write).0,
@@ -201,7 +201,7 @@ impl PeerHandlers {
 
     async fn store_plan(&self, attempt: u64, mut plan: RecoveryPlan) -> Result<()> {
         let (_turn, node) = (self.in_attempt(attempt).await?, self.node.clone());
-        if node.stats().appended.0 != plan.lsn {
+        if node.storage().stats().appended.0 != plan.lsn {
             return Err(unable("its log has grown since it stopped"));
         }
         // The founder of an interrupted attempt may return, and call this node by the id that it planned.
@@ -238,7 +238,11 @@ impl PeerHandlers {
         let _turn = self.recovery.lock().await;
         let node = self.node.clone();
         match run_blocking(move || {
-            Origin::Detached(SUPERSEDED.to_owned()).save(&*node.storage().vfs(), node.data_dir(), None)
+            Origin::Detached(SUPERSEDED.to_owned()).save(
+                &*node.storage().vfs(),
+                node.storage().data_dir(),
+                None,
+            )
         })
         .await
         {
@@ -253,9 +257,9 @@ pub(crate) struct FormerMember(Report);
 
 impl FormerMember {
     /// `None` if this node had no such id, or the new set has not begun: a recovery that is undone must not stop the old site.
-    pub fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
+    pub(crate) fn of(node: &Node, id: u64) -> Option<Arc<FormerMember>> {
         let plan = node.topology().recovery_plan().filter(|plan| plan.former_ids.contains(&id))?;
-        let is_founded = plan.has_begun_by(node.stats().durable)
+        let is_founded = plan.has_begun_by(node.storage().stats().durable)
             || !plan.is_founder() && node.topology().proposal().is_some_and(|proposal| proposal.is_accepted);
         is_founded.then(|| {
             Arc::new(FormerMember(Report { recovered_by: plan.survivors.clone(), ..Report::default() }))

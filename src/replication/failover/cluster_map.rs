@@ -2,16 +2,16 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::Role;
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::internal::Role;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
-        error::{Code, Error, Result},
         replication::{REMOVED, show_id},
         role::{Claim, is_same},
         takeover::{Replaced, Takeovers},
@@ -74,7 +74,7 @@ pub(in crate::replication) async fn detach_if_replaced(
 
 /// Whether a later map of another set lists this process for its set, at an address that its own map lacks.
 async fn is_listed_later(node: &Node, key: Option<&PeerKey>) -> bool {
-    let Some(own) = node.placement() else { return false };
+    let Some(own) = node.topology().placement() else { return false };
     let asker = Asker { node, own: &own, key, within: MAPS_WITHIN };
     let answers = join_all(nodes_of_others(&own).map(|(_, other)| asker.view_of(other))).await;
     let maps = answers.into_iter().flatten().filter_map(|(_, view)| view.placement);
@@ -100,7 +100,7 @@ async fn search(
     within: Duration,
     is_own: impl Fn(&Address) -> bool,
 ) -> Result<Option<Replaced>> {
-    let Some(own) = node.placement() else { return Ok(None) };
+    let Some(own) = node.topology().placement() else { return Ok(None) };
     let obeys_maps = claim != Some(Claim::Firm);
     let asked = Vec::from_iter(nodes_of_others(&own).chain(join.map(|at| (FIRST, at.clone()))));
     // The first set has the latest map, unless it was replaced itself.
@@ -179,7 +179,7 @@ impl Asker<'_> {
     /// Whether this primary awaits the cluster while a successor in the later map of another set serves. Otherwise it would take over
     /// with its old data at the next outage of that successor.
     async fn has_lost_takeover(&self, its: &Placement, view: &View) -> bool {
-        if self.node.role() != Role::Primary || !self.node.topology().awaits_cluster() {
+        if self.node.log().role() != Role::Primary || !self.node.topology().awaits_cluster() {
             return false;
         }
         // The successor may have the addresses that this node's map lists.
@@ -218,7 +218,7 @@ fn listed_in_place(own: &Placement, other: &Placement) -> Vec<Address> {
 
 /// The address that a report lists for this node, as seen by a node that it reaches from `host`.
 fn own_address(node: &Node, host: &str) -> Option<Address> {
-    let set = node.replica_set();
+    let set = node.log().replica_set();
     let member = set.members.get(&set.own).map(|own| own.http.clone());
-    member.or_else(|| Address::named(&node.names().http, host).ok())
+    member.or_else(|| Address::named(&node.log().names().http, host).ok())
 }

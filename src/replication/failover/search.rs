@@ -4,11 +4,13 @@
 
 use std::{cmp::Ordering, path::Path, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use emberkeep_storage::{
     Lsn,
-    offline::{Directory, segments::log_files},
-    vfs::Vfs,
+    internal::{
+        offline::{Directory, segments::log_files},
+        vfs::Vfs,
+    },
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep};
@@ -42,7 +44,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(5);
 
 /// The data of a directory that is not open.
 #[derive(Clone, Copy, Debug)]
-pub struct History {
+pub(crate) struct History {
     pub(super) data_set: [u8; 16],
     /// The term of the last frame.
     pub(super) term: u64,
@@ -50,14 +52,14 @@ pub struct History {
 
 impl History {
     /// `None` if the directory has no log, or one that cannot be read.
-    pub fn of(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Option<History> {
+    pub(crate) fn of(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Option<History> {
         let directory = Directory::open(vfs, data_dir).ok()?;
         let last = log_files(&directory).ok()?.into_iter().filter_map(|file| Some(file.lsns?.1)).max()?;
         Some(History { data_set: directory.manifest().dataset_id, term: Lsn(last).term() })
     }
 
     /// Whether a node has the same data, and was promoted later.
-    pub fn is_older_than(&self, status: &Status) -> bool {
+    pub(crate) fn is_older_than(&self, status: &Status) -> bool {
         self.compare(status).is_some_and(Ordering::is_lt)
     }
 
@@ -116,9 +118,9 @@ impl LaterNode {
     /// current, so `node` serves no key until it is confirmed. Following could stop the writes of its set, and serving could lose them.
     pub(super) fn follow_or_fence(self, node: &Node) -> Option<Address> {
         let shared = last_in_common(&node.engine().runs(), &self.runs).map(|lsn| Lsn(lsn).term());
-        let has_own_term = shared == Some(node.stats().appended.term());
+        let has_own_term = shared == Some(node.storage().stats().appended.term());
         let has_other_sets =
-            node.placement().is_some_and(|own| own.map.sets.keys().any(|set| *set != own.own));
+            node.topology().placement().is_some_and(|own| own.map.sets.keys().any(|set| *set != own.own));
         if has_own_term && self.is_primary || !has_other_sets {
             return self.is_primary.then_some(self.at);
         }
@@ -143,13 +145,13 @@ pub(super) enum Found {
 /// Continues the search while this node takes writes, and steps down for a successor. That may be down or cut off, or may not know
 /// the address of this node.
 pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&PeerKey>) {
-    let Some(data_set) = node.engine().data_set().ok().filter(|_| !node.is_member()) else { return };
+    let Some(data_set) = node.engine().data_set().ok().filter(|_| !node.log().is_member()) else { return };
     let is_in_service = || node.topology().is_in_service();
     let remembered = || node.topology().remembered_replicas().unwrap_or_default();
     let (mut replicas, mut elsewhere, mut pause) = (remembered(), Vec::new(), POLL);
     loop {
-        let own = History { data_set: data_set.id, term: node.stats().appended.term() };
-        let connected = node.replication().read_replicas();
+        let own = History { data_set: data_set.id, term: node.storage().stats().appended.term() };
+        let connected = node.log().replication().read_replicas();
         // A node that never had a replica reads no file.
         if !replicas.is_empty() || node.topology().has_added_replica() {
             replicas = remembered();
@@ -168,7 +170,8 @@ pub(in crate::replication) async fn watch_replicas(node: &Node, key: Option<&Pee
         let mut answers = FuturesUnordered::from_iter(asked.map(ask));
         while let Some(answer) = answers.next().await {
             let (successor, other) = answer.unwrap_or_default();
-            match successor.filter(|_| !is_in_service()).map(|successor| node.hand_over(successor)) {
+            match successor.filter(|_| !is_in_service()).map(|successor| node.topology().hand_over(successor))
+            {
                 Some(Ok(_)) => return,
                 Some(Err(error)) => {
                     tracing::error!("this server was replaced, and cannot step down: {error}")
@@ -250,7 +253,7 @@ async fn ask(
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::Position;
+    use emberkeep_storage::internal::Position;
 
     use super::*;
 

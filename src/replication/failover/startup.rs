@@ -4,8 +4,8 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Role, vfs::Vfs};
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::internal::{Role, vfs::Vfs};
 use futures_util::{FutureExt, future::join_all};
 use tokio::{
     sync::watch,
@@ -18,9 +18,9 @@ use super::{
     search::{Found, History, LaterNode, ask_all},
 };
 use crate::{
+    error::{Code, Error, Result},
     node::{
         Node,
-        error::{Code, Error, Result},
         replication::{Names, show_id},
         role::{Decision, sources::StoredSources},
         takeover::Replaced,
@@ -84,29 +84,12 @@ pub(crate) struct Primary<'a> {
     pub is_own: &'a dyn Fn(&Address) -> bool,
 }
 
-/// Asks the replicas of this primary whether one of them was promoted while it was down, or while it loaded its data. Returns the
-/// node to follow. `is_own` recognises the addresses of this node.
-///
-/// # Errors
-/// `Io` or `Unsupported` if the file `ROLE` cannot be read.
-pub fn find_successor(
-    vfs: &Arc<dyn Vfs>,
-    data_dir: &Path,
-    key: Option<&PeerKey>,
-    is_own: impl Fn(&Address) -> bool,
-) -> Result<Option<Address>> {
-    let search = Search::default();
-    let successor = search.before_load(&Primary { vfs, data_dir, key, is_own: &is_own })?;
-    // The caller has no second search after the load.
-    Ok(successor.or(search.later.lock().take().map(|later| later.at)))
-}
-
 impl Search {
     /// Returns the node to follow.
     ///
     /// # Errors
     /// `Io` or `Unsupported` if the file `ROLE` cannot be read.
-    pub fn before_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
+    pub(crate) fn before_load(&self, primary: &Primary<'_>) -> Result<Option<Address>> {
         let found = self.run(primary)?.inspect(log_successor);
         let mut stage = self.stage.lock();
         *stage = match (*stage, &found) {
@@ -118,8 +101,11 @@ impl Search {
 
     /// Asks the other sets of the cluster, which only the loaded `node` knows. Then as [`before_load`](Self::before_load), if all
     /// that took long. Meanwhile a replica could be promoted without force.
-    pub fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Replaced>> {
-        if node.role() == Role::Primary && !node.is_member() && node.placement().is_some() {
+    pub(crate) fn after_load(&self, primary: &Primary<'_>, node: &Node) -> Result<Option<Replaced>> {
+        if node.log().role() == Role::Primary
+            && !node.log().is_member()
+            && node.topology().placement().is_some()
+        {
             // A set also starts while the first one is down.
             let in_maps = successor_in_maps(node, None, primary.key, MAPS_WITHIN, primary.is_own);
             if let Some(replaced) = self.finish(in_maps.map(Result::unwrap_or_default), Replaced::By)? {
@@ -131,17 +117,17 @@ impl Search {
             *self.stage.lock() = Stage::Loaded;
             successor = if since.elapsed() > LONG_LOAD { self.run(primary)? } else { self.noticed() };
         }
-        let later = self.later.lock().take().filter(|_| node.role() == Role::Primary);
+        let later = self.later.lock().take().filter(|_| node.log().role() == Role::Primary);
         Ok(successor.or_else(|| later?.follow_or_fence(node)).map(Replaced::By))
     }
 
     /// Keeps a possible successor for [`after_load`](Self::after_load), because only the loaded data has the history and the map.
-    pub fn judge_after_load(&self, later: LaterNode) {
+    pub(crate) fn judge_after_load(&self, later: LaterNode) {
         *self.later.lock() = Some(later);
     }
 
     /// Whether this server could take writes without noticing a promotion that begins now.
-    pub fn may_miss_promotion(&self) -> bool {
+    pub(crate) fn may_miss_promotion(&self) -> bool {
         match *self.stage.lock() {
             Stage::NotNeeded => false,
             Stage::Loading(since) => since.elapsed() <= LONG_LOAD,
@@ -150,7 +136,7 @@ impl Search {
     }
 
     /// Records the notice of a peer, if that has replaced this server. A sender repeats its notice.
-    pub fn receive(&self, Notice { successor, data_set, term }: Notice) {
+    pub(crate) fn receive(&self, Notice { successor, data_set, term }: Notice) {
         if let Some(Known { own, senders, .. }) = &*self.known.borrow()
             && data_set == show_id(own.data_set)
             && term > own.term
@@ -161,7 +147,7 @@ impl Search {
     }
 
     /// The successor that has sent a notice.
-    pub fn noticed(&self) -> Option<Address> {
+    pub(crate) fn noticed(&self) -> Option<Address> {
         self.noticed.borrow().clone()
     }
 
@@ -217,7 +203,7 @@ impl Search {
     }
 
     /// Informs the old primary while a promoted node loads its data. Otherwise that primary would take writes for that long.
-    pub async fn inform_old_primary(&self, names: &Names, key: Option<&PeerKey>) {
+    pub(crate) async fn inform_old_primary(&self, names: &Names, key: Option<&PeerKey>) {
         let Known { own, uninformed, .. } = once_there(&self.known).await;
         let inform = |at| async move {
             let peer = Peer::new(at, key.cloned());

@@ -2,7 +2,7 @@
 //!
 //! A copy replaces the data of this node only when it needs nothing more from the primary.
 
-use emberkeep_storage::{ErrorKind, SnapshotCopy};
+use emberkeep_storage::{ErrorKind, internal::SnapshotCopy};
 
 use super::{Follower, Next, Phase, Taken};
 use crate::node::replication::Link;
@@ -19,7 +19,7 @@ impl Follower {
     }
 
     /// Handles the description of the snapshot. `None`: there is no snapshot.
-    pub fn described(&mut self, description: Option<&[u8]>) {
+    pub(crate) fn described(&mut self, description: Option<&[u8]>) {
         let Some(description) = description else {
             // The log holds everything after all.
             self.step = Phase::Follow;
@@ -47,7 +47,7 @@ impl Follower {
     }
 
     /// Handles the next bytes of the requested file. Returns whether to read on.
-    pub fn received(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn received(&mut self, bytes: &[u8]) -> bool {
         let Phase::Copy(copy) = &mut self.step else { return false };
         match copy.write(bytes) {
             Ok(()) => {

@@ -48,7 +48,7 @@ impl Reader {
     fn realm(self, node: &Node) -> String {
         match self {
             Reader::OtherSet => {
-                node.placement().map(|placement| placement.map.cluster.clone()).unwrap_or_default()
+                node.topology().placement().map(|placement| placement.map.cluster.clone()).unwrap_or_default()
             }
             Reader::Replica | Reader::Member => {
                 node.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default()

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::FutureExt;
 use tokio::{
     io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader},
@@ -68,7 +68,7 @@ impl Drop for Link {
 
 /// The nodes to read, each with the kind of reader that this node is for it.
 fn sources(node: &Node) -> BTreeSet<(String, Reader)> {
-    let (set, placement) = (node.replica_set(), node.placement());
+    let (set, placement) = (node.log().replica_set(), node.topology().placement());
     let members = set
         .members
         .iter()
@@ -78,7 +78,7 @@ fn sources(node: &Node) -> BTreeSet<(String, Reader)> {
         .iter()
         .flat_map(|placement| placement.map.sets.iter().filter(|(number, _)| **number != placement.own));
     let others = sets.flat_map(|(_, set)| &set.nodes).map(|other| (&other.http, Reader::OtherSet));
-    match node.upstream().filter(|_| !node.is_member()) {
+    match node.log().upstream().filter(|_| !node.log().is_member()) {
         Some(upstream) => [(upstream.primary.to_string(), Reader::Replica)].into(),
         None => members.chain(others).map(|(at, reader)| (at.to_string(), reader)).collect(),
     }
@@ -90,7 +90,7 @@ async fn run(node: Arc<Node>, key: Option<PeerKey>) {
         (messages.reception.subscribe(), None, None::<Instant>);
     loop {
         let (reception, mut sources, now) = (*changes.borrow_and_update(), sources(&node), Instant::now());
-        if node.is_member() || !sources.is_empty() {
+        if node.log().is_member() || !sources.is_empty() {
             messages.keep();
         }
         messages.trim();
@@ -122,12 +122,12 @@ async fn run(node: Arc<Node>, key: Option<PeerKey>) {
             sleep(LOOK_SOON).await;
             continue;
         }
-        let primary = node.upstream().map(|upstream| upstream.primary.to_string());
+        let primary = node.log().upstream().map(|upstream| upstream.primary.to_string());
         let is_primary = |((at, _), link): (&(String, Reader), &Link)| {
             Some(at) == primary.as_ref() && link.is_up() == Some(true)
         };
         // An election is no reason to refuse the first subscriber.
-        if node.role() == Role::Primary
+        if node.log().role() == Role::Primary
             || links.iter().any(is_primary)
             || primary.is_none() && reached_at.is_none()
         {

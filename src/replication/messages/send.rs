@@ -12,10 +12,12 @@ use tokio::{
 };
 
 use super::{HEARTBEAT, LOST, NO_MESSAGE, Reader};
-use crate::node::{
-    Node,
+use crate::{
     error::{Code, Error, Result},
-    messages::{Audience, Message, Reception},
+    node::{
+        Node,
+        messages::{Audience, Message, Reception},
+    },
 };
 
 /// The number of messages that are read at once.
@@ -94,7 +96,7 @@ pub(crate) async fn serve(node: Arc<Node>, io: impl AsyncWrite, wanted: Wanted) 
         for (message, is_own) in &batch {
             next += 1;
             // After an error the write that the message follows may be lost.
-            if wanted.has(message, *is_own) && node.wait_for(message.barrier).await.is_ok() {
+            if wanted.has(message, *is_own) && node.log().wait_for(message.barrier).await.is_ok() {
                 write(out, next, message.audience as u8, [&message.channel, &message.payload]).await?;
             }
         }

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, task::Poll, thread, time::Duration};
 
-use emberkeep_storage::{ErrorKind, Lsn, Role, SnapshotCopy};
+use emberkeep_storage::{
+    ErrorKind, Lsn,
+    internal::{Role, SnapshotCopy},
+};
 use tokio::{
     sync::{Mutex, oneshot},
     time::timeout,
@@ -10,12 +13,8 @@ use tokio::{
 
 use super::{Source, Status, newer_snapshot};
 use crate::{
-    node::{
-        clock_lag::ClockLag,
-        error::{Error, Result},
-        role_name, run_blocking,
-        takeover::Takeovers,
-    },
+    error::{Error, Result},
+    node::{clock_lag::ClockLag, role_name, run_blocking, takeover::Takeovers},
     placement::Placement,
 };
 
@@ -67,14 +66,14 @@ impl Source {
     pub(crate) async fn status_for_backup(&self) -> Result<(Status, ForBackup)> {
         let (node, engine) = (&self.node, self.engine());
         node.log().wait_for_lease().await;
-        let staleness = node.staleness();
+        let staleness = node.log().staleness();
         let mut status = self.status().await?;
         if staleness.is_some() {
             role_name(Role::Replica).clone_into(&mut status.role);
         }
         let common = node.topology().common().await?;
         let takeovers = common.as_ref().map(|common| common.takeovers.clone()).unwrap_or_default();
-        let placement = match (node.placement(), common) {
+        let placement = match (node.topology().placement(), common) {
             (Some(placement), Some(common)) => {
                 Some(Placement { own: placement.own, map: common.map, frozen: [].into() })
             }
@@ -90,7 +89,7 @@ impl Source {
             snapshot_steps: engine.snapshot_steps(),
             snapshot_failures: engine.checkpoint_failures(),
             snapshot_failure: engine.checkpoint_failure(),
-            is_damaged: node.stats().scrub.is_damaged(),
+            is_damaged: node.storage().stats().scrub.is_damaged(),
             clock_lag: node.config().clock_lag(),
             now_ms: engine.now().0,
             format_version: node.config().format_version(),

@@ -5,15 +5,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use emberkeep_storage::{LogHold, Lsn, SnapshotSource};
+use emberkeep_storage::{
+    Lsn,
+    internal::{LogHold, SnapshotSource},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{REPLICAS_MAX, Source};
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        operations::{Kind, Progress, UNDO_AFTER},
-    },
+    error::{Code, Error, Result},
+    node::operations::{Kind, Progress, UNDO_AFTER},
     replication::lease::Terms,
 };
 
@@ -100,7 +101,7 @@ impl Source {
     ///
     /// # Errors
     /// `TooOld` if it is not kept any more.
-    pub fn fetch(&self, begin: Lsn) -> Result<Arc<SnapshotSource>> {
+    pub(crate) fn fetch(&self, begin: Lsn) -> Result<Arc<SnapshotSource>> {
         let mut retained = self.retained.lock();
         let gone = || Error::new(Code::TooOld, format!("that snapshot is not kept any more, begin={begin}"));
         let kept = retained.snapshots.get_mut(&begin).ok_or_else(gone)?;
@@ -169,7 +170,7 @@ impl Source {
 
     /// Releases the snapshots and the log of readers that have gone silent. Ends when none is left, or at once if another call does
     /// the work.
-    pub async fn forget_snapshots(&self) {
+    pub(crate) async fn forget_snapshots(&self) {
         let mut is_needed = !std::mem::replace(&mut self.retained.lock().is_watched, true);
         while is_needed {
             sleep(EXPIRE_EVERY).await;

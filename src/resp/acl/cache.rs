@@ -14,10 +14,10 @@ use crate::{
 type ByName = HashMap<String, (Weak<User>, Arc<Permissions>)>;
 
 #[derive(Debug, Default)]
-pub struct PermissionCache(Mutex<ByName>);
+pub(crate) struct PermissionCache(Mutex<ByName>);
 
 impl PermissionCache {
-    pub fn of(&self, pass: &Pass) -> Arc<Permissions> {
+    pub(crate) fn of(&self, pass: &Pass) -> Arc<Permissions> {
         let Some(user) = pass.user() else { return Arc::new(Permissions::of_key(pass.grant().clone())) };
         let name = &pass.grant().name;
         if let Some((_, known)) = self.0.lock().get(name).filter(|(of, _)| of.as_ptr() == Arc::as_ptr(user)) {
@@ -29,7 +29,7 @@ impl PermissionCache {
     }
 
     /// Drops the entries of users that no longer exist.
-    pub fn prune(&self) {
+    pub(crate) fn prune(&self) {
         self.0.lock().retain(|_, (user, _)| user.strong_count() > 0);
     }
 }

@@ -33,12 +33,12 @@ const EMPTY: [&str; 9] =
 
 impl Categories {
     /// Parses the name of a category, in lower case and without `@`.
-    pub fn parse(name: &str) -> Option<Categories> {
+    pub(crate) fn parse(name: &str) -> Option<Categories> {
         Categories::from_name(&name.to_ascii_uppercase())
             .or_else(|| EMPTY.contains(&name).then(Categories::empty))
     }
 
-    pub fn names(self) -> Vec<String> {
+    pub(crate) fn names(self) -> Vec<String> {
         self.iter_names().map(|(name, _)| name.to_ascii_lowercase()).collect()
     }
 }

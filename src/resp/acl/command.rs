@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use emberkeep_client::peer::nonce;
+use emberkeep_client::internal::peer::nonce;
 
 use super::{
     permission::Request,
@@ -41,7 +41,7 @@ use crate::{
 /// The maximum total length of the rules in one `ACL SETUSER`.
 const RULES_LEN_MAX: usize = 64 << 10;
 
-pub fn acl<'a>(
+pub(crate) fn acl<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,
@@ -182,9 +182,11 @@ fn describe(shared: &Shared, session: &Session, args: Args<'_>, reply: &mut Repl
             shared.acl_log.reset();
             reply.ok();
         }
-        (w, 2 | 3) if is(w, "LOG") => {
-            shared.acl_log.write(args.get(2).map_or(Ok(10), int)?.max(0) as usize, shared.node.now(), reply)
-        }
+        (w, 2 | 3) if is(w, "LOG") => shared.acl_log.write(
+            args.get(2).map_or(Ok(10), int)?.max(0) as usize,
+            shared.node.storage().now(),
+            reply,
+        ),
         (w, 2) if is(w, "SAVE") => {
             return Err(Fail::text(
                 "ERR this server never writes an ACL file: users are stored with the data at once, and ACL LIST prints them",

@@ -13,7 +13,7 @@ const GROUPED_AMONG: usize = 10;
 const NAME_LEN_MAX: usize = 1024;
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     pub reason: &'static str,
     pub context: &'static str,
     pub object: Vec<u8>,
@@ -21,7 +21,7 @@ pub struct Refusal {
 }
 
 /// A name from a client, cut to the length that the log keeps.
-pub fn kept(name: &[u8]) -> Vec<u8> {
+pub(crate) fn kept(name: &[u8]) -> Vec<u8> {
     name[..name.len().min(NAME_LEN_MAX)].to_vec()
 }
 
@@ -36,7 +36,7 @@ struct Entry {
 }
 
 #[derive(Debug)]
-pub struct AclLog {
+pub(crate) struct AclLog {
     /// The entries, newest first, and the next id.
     entries: Mutex<(VecDeque<Entry>, u64)>,
     pub len_max: AtomicUsize,
@@ -50,7 +50,7 @@ impl Default for AclLog {
 
 impl AclLog {
     /// Records a refusal. `client` is the client's line in `CLIENT LIST`.
-    pub fn add(&self, refusal: Refusal, client: String, UnixMillis(now): UnixMillis) {
+    pub(crate) fn add(&self, refusal: Refusal, client: String, UnixMillis(now): UnixMillis) {
         let (entries, next_id) = &mut *self.entries.lock();
         let same = entries
             .iter()
@@ -71,11 +71,11 @@ impl AclLog {
         entries.truncate(self.len_max.load(Ordering::Relaxed));
     }
 
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.entries.lock().0.clear();
     }
 
-    pub fn write(&self, count: usize, now: UnixMillis, reply: &mut Reply<'_>) {
+    pub(crate) fn write(&self, count: usize, now: UnixMillis, reply: &mut Reply<'_>) {
         let entries = &self.entries.lock().0;
         reply.array(entries.len().min(count));
         for Entry { refusal, client, id, count, created, updated } in entries.iter().take(count) {

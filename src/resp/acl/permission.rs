@@ -4,10 +4,8 @@
 //! of a command without keys must show that it stays within that part.
 
 use crate::{
-    node::{
-        access::{Grant, Right},
-        glob,
-    },
+    glob,
+    node::access::{Grant, Right},
     resp::{
         acl::{
             category::Categories,
@@ -40,7 +38,7 @@ use crate::{
 
 /// Why a request is refused. If several selectors refuse it, the variant that is declared last is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Denial<'a> {
+pub(crate) enum Denial<'a> {
     /// The database is not permitted. `None`: the request needs all databases.
     Database(Option<i64>),
     /// The command is not permitted. Holds the role that an API key needs for it.
@@ -57,7 +55,7 @@ type Decision<'a> = Result<(), Denial<'a>>;
 
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Context {
+pub(crate) enum Context {
     TopLevel,
     Multi,
     Script,
@@ -68,9 +66,10 @@ pub enum Context {
 /// # Errors
 /// `NOAUTH`, `NOPERM`, or too many commands.
 #[inline]
-pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
+pub(crate) fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let (node, session) = (&control.shared.node, &mut *control.session);
-    if command.needs == Right::Anyone || session.pass.as_ref().is_some_and(|pass| node.is_free(pass)) {
+    if command.needs == Right::Anyone || session.pass.as_ref().is_some_and(|pass| node.access().is_free(pass))
+    {
         return Ok(());
     }
     check_pass(control, command, args)
@@ -81,7 +80,7 @@ fn check_pass(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> D
     session.has_pass(control.shared);
     let pass = session.pass.as_ref().ok_or(Fail::NO_AUTH)?;
     if session.blocking == Blocking::No && session.rerun.is_none() {
-        node.count_request(pass, session.client.peer.ip())?;
+        node.access().count_request(pass, session.client.peer.ip())?;
     }
     let context = if session.queue.is_some() { Context::Multi } else { Context::TopLevel };
     check_in(context, control.shared, session, Request { database: session.namespace, command, args })
@@ -89,7 +88,7 @@ fn check_pass(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> D
 
 /// Checks a request of a client whose login is current, and logs a refusal.
 #[inline]
-pub fn check_in(context: Context, shared: &Shared, session: &Session, request: Request<'_>) -> Done {
+pub(crate) fn check_in(context: Context, shared: &Shared, session: &Session, request: Request<'_>) -> Done {
     request.decide(&session.permissions).map_err(|denial| refuse(context, shared, session, request, denial))
 }
 
@@ -127,7 +126,7 @@ fn refuse(
 
 /// A command with the right number of arguments, in a database.
 #[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     pub database: u16,
     pub command: &'a Command,
     pub args: Args<'a>,
@@ -135,7 +134,7 @@ pub struct Request<'a> {
 
 impl<'a> Request<'a> {
     #[inline]
-    pub fn decide(self, permissions: &Permissions) -> Decision<'a> {
+    pub(crate) fn decide(self, permissions: &Permissions) -> Decision<'a> {
         if permissions.is_unlimited || self.command.needs == Right::Anyone {
             return Ok(());
         }
@@ -147,11 +146,11 @@ impl<'a> Request<'a> {
         Err(denial.unwrap_or(Denial::Command(self.command.needs)))
     }
 
-    pub fn subcommand(self) -> Option<&'static Subcommand> {
+    pub(crate) fn subcommand(self) -> Option<&'static Subcommand> {
         find_subcommand(self.command.name, self.args.get(1)?)
     }
 
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         full_name(self.command.name, self.subcommand())
     }
 
@@ -314,7 +313,7 @@ impl<'a> Request<'a> {
     }
 
     /// The message for a denial. For a user it is Valkey's text. `names_object` names the key or channel, as `ACL DRYRUN` does.
-    pub fn explain(self, permissions: &Permissions, denial: Denial<'_>, names_object: bool) -> String {
+    pub(crate) fn explain(self, permissions: &Permissions, denial: Denial<'_>, names_object: bool) -> String {
         let (user, command) = (&permissions.name, self.name());
         if let Some(grant) = &permissions.api_key {
             let refusal = match denial {

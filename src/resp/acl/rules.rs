@@ -9,15 +9,17 @@ use std::{
 use indexmap::{IndexMap, IndexSet};
 
 use super::category::Categories;
-use crate::node::{
-    Key,
-    access::{Grant, Right},
+use crate::{
     glob::{self, PATTERN_LEN_MAX},
-    users::User,
+    node::{
+        Key,
+        access::{Grant, Right},
+        users::User,
+    },
 };
 
-pub const SYNTAX: &str = "Syntax error";
-pub const UNKNOWN_NAME: &str = "Unknown command or category name in ACL";
+pub(crate) const SYNTAX: &str = "Syntax error";
+pub(crate) const UNKNOWN_NAME: &str = "Unknown command or category name in ACL";
 const AFTER_ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
                               Try 'resetkeys' to start with an empty list of patterns";
 const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
@@ -34,7 +36,7 @@ bitflags::bitflags! {
 
 /// The permissions of a user or an API key. The default permits nothing.
 #[derive(Debug, Default, PartialEq)]
-pub struct Permissions {
+pub(crate) struct Permissions {
     pub name: String,
     /// A single selector must permit the whole request.
     pub selectors: Vec<Selector>,
@@ -44,12 +46,12 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    pub fn of_user(name: &str, user: &User) -> Permissions {
+    pub(crate) fn of_user(name: &str, user: &User) -> Permissions {
         let selectors = user.selectors.iter().map(|text| Selector::stored(text)).collect();
         Permissions { name: name.to_owned(), selectors, api_key: None, is_unlimited: user.is_unlimited() }
     }
 
-    pub fn of_key(grant: Arc<Grant>) -> Permissions {
+    pub(crate) fn of_key(grant: Arc<Grant>) -> Permissions {
         let pattern = [&grant.prefix[..], b"*"].concat();
         let selector = Selector {
             base: grant.right,
@@ -69,12 +71,12 @@ impl Permissions {
     }
 
     /// The API key, if it is for a part of the data.
-    pub fn limited_key(&self) -> Option<&Arc<Grant>> {
+    pub(crate) fn limited_key(&self) -> Option<&Arc<Grant>> {
         self.api_key.as_ref().filter(|grant| grant.is_limited())
     }
 
     /// Whether the client may learn that this key has changed.
-    pub fn may_track(&self, key: Key<'_>) -> bool {
+    pub(crate) fn may_track(&self, key: Key<'_>) -> bool {
         self.selectors.iter().any(|selector| {
             selector.has_database(key.namespace.into()) && selector.has_key(key.bytes, KeyAccess::empty())
         })
@@ -83,7 +85,7 @@ impl Permissions {
 
 /// A command, as rules see it.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub(crate) struct Subject<'a> {
     pub name: &'a str,
     pub first_arg: Option<&'a [u8]>,
     pub categories: Categories,
@@ -113,7 +115,7 @@ impl CommandRule {
 
 /// Commands, with the keys, channels and databases that they may use.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Selector {
+pub(crate) struct Selector {
     /// The commands before any rule: `Anyone` is `-@all`, and `Admin` is `+@all`.
     base: Right,
     /// The rules for commands. The last one that matches decides.
@@ -138,7 +140,7 @@ impl Default for Selector {
 
 impl Selector {
     /// Parses the output of `Display`. If the text has a rule from a later release, the selector permits nothing.
-    pub fn stored(text: &str) -> Selector {
+    pub(crate) fn stored(text: &str) -> Selector {
         let mut selector = Selector::default();
         text.split(' ')
             .try_for_each(|rule| selector.apply(rule))
@@ -146,7 +148,7 @@ impl Selector {
     }
 
     /// Adds a rule. The caller checks the names of commands.
-    pub fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
+    pub(crate) fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
         if rule.contains(is_separator) {
             return Err(SYNTAX);
         }
@@ -208,38 +210,38 @@ impl Selector {
         if self.has_all_keys(KeyAccess::all()) { self.apply("allkeys") } else { Ok(()) }
     }
 
-    pub fn has_command(&self, subject: Subject<'_>) -> bool {
+    pub(crate) fn has_command(&self, subject: Subject<'_>) -> bool {
         self.commands
             .iter()
             .rfind(|rule| rule.matches(subject))
             .map_or(self.base >= subject.needs, |rule| rule.allows)
     }
 
-    pub fn has_key(&self, key: &[u8], access: KeyAccess) -> bool {
+    pub(crate) fn has_key(&self, key: &[u8], access: KeyAccess) -> bool {
         self.keys.iter().any(|(pattern, given)| given.contains(access) && glob::matches(pattern, key))
     }
 
-    pub fn has_all_keys(&self, access: KeyAccess) -> bool {
+    pub(crate) fn has_all_keys(&self, access: KeyAccess) -> bool {
         self.keys.get(&b"*"[..]).is_some_and(|given| given.contains(access))
     }
 
     /// Whether a channel is permitted. A pattern must equal one of the selector's patterns, unless the selector has `*`.
-    pub fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+    pub(crate) fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         self.channels
             .iter()
             .any(|own| if is_pattern { own == b"*" || own == name } else { glob::matches(own, name) })
     }
 
-    pub fn has_database(&self, number: i64) -> bool {
+    pub(crate) fn has_database(&self, number: i64) -> bool {
         self.databases.as_ref().is_none_or(|numbers| numbers.contains(&number))
     }
 
-    pub fn has_all_databases(&self) -> bool {
+    pub(crate) fn has_all_databases(&self) -> bool {
         self.databases.is_none()
     }
 
     /// The rules for commands, keys, channels and databases, as `ACL GETUSER` shows them.
-    pub fn describe(&self) -> [String; 4] {
+    pub(crate) fn describe(&self) -> [String; 4] {
         let base = match self.base {
             Right::Anyone => "-@all",
             Right::Reader => "+@all -@admin -@write",
@@ -282,7 +284,7 @@ impl fmt::Display for Selector {
 }
 
 /// Whether a character would end a word of an ACL file.
-pub fn is_separator(character: char) -> bool {
+pub(crate) fn is_separator(character: char) -> bool {
     matches!(character, '\0' | ' ' | '\t'..='\r')
 }
 

@@ -2,13 +2,11 @@
 
 use std::collections::HashMap;
 
-use emberkeep_client::input::read_text;
+use emberkeep_client::internal::input::read_text;
 
 use crate::{
-    node::{
-        error::Error,
-        users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, hex_hash, json_len},
-    },
+    error::Error,
+    node::users::{DEFAULT_USER, Definitions, USERS_LEN_MAX, User, UserMap, hex_hash, json_len},
     resp::{
         acl::rules::{SYNTAX, Selector, UNKNOWN_NAME, is_separator},
         command::{
@@ -21,13 +19,13 @@ use crate::{
 };
 
 const NAME_LEN_MAX: usize = 256;
-pub const UNMATCHED: &str = "Unmatched parenthesis in acl selector";
+pub(crate) const UNMATCHED: &str = "Unmatched parenthesis in acl selector";
 
 /// A rule that is refused, and why.
 #[derive(Debug)]
-pub struct Refused(pub String, pub &'static str);
+pub(crate) struct Refused(pub String, pub &'static str);
 
-pub fn check_name(name: &[u8]) -> Result<&str, &'static str> {
+pub(crate) fn check_name(name: &[u8]) -> Result<&str, &'static str> {
     match str::from_utf8(name) {
         Ok(name) if name.contains(is_separator) => Err("Usernames can't contain spaces or null characters"),
         Ok(name) if (1..=NAME_LEN_MAX).contains(&name.len()) => Ok(name),
@@ -36,7 +34,7 @@ pub fn check_name(name: &[u8]) -> Result<&str, &'static str> {
 }
 
 /// Applies rules in order. `has_channels`: a new selector has all channels (`acl-pubsub-default`).
-pub fn apply<'r>(
+pub(crate) fn apply<'r>(
     mut user: User,
     mut rules: impl Iterator<Item = &'r [u8]>,
     has_channels: bool,
@@ -189,7 +187,7 @@ pub(crate) fn define_user(users: &mut UserMap, words: &[&[u8]], has_channels: bo
 
 impl UserSettings {
     /// All users of these settings.
-    pub fn read(&self) -> Result<Definitions, Error> {
+    pub(crate) fn read(&self) -> Result<Definitions, Error> {
         let mut users = self.inline.clone();
         if let Some(path) = &self.file {
             let text = read_text(path).map_err(|why| {

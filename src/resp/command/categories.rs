@@ -6,7 +6,7 @@ use crate::resp::acl::category::Categories as C;
 const ADMIN: C = C::ADMIN.union(C::DANGEROUS);
 
 /// Computes the categories of a command. The table keeps the result in [`Command::categories`].
-pub fn of_command(command: &Command) -> C {
+pub(crate) fn of_command(command: &Command) -> C {
     let by_flag = [
         (Flag::Write, C::WRITE),
         (Flag::ReadOnly, C::READ),
@@ -40,7 +40,7 @@ pub fn of_command(command: &Command) -> C {
         }
 }
 
-pub fn of(command: &Command, subcommand: Option<&Subcommand>) -> C {
+pub(crate) fn of(command: &Command, subcommand: Option<&Subcommand>) -> C {
     let Some(subcommand) = subcommand else { return command.categories };
     command.categories
         | match (command.name, subcommand.name) {

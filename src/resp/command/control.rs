@@ -7,7 +7,7 @@ use crate::{
 
 /// The client that sent a command, and the shared state of the port.
 #[derive(Debug)]
-pub struct Control<'a> {
+pub(crate) struct Control<'a> {
     pub shared: &'a Shared,
     pub session: &'a mut Session,
     /// The writes that the replies depend on.

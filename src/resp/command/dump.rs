@@ -9,11 +9,9 @@ use super::{
     row::{Command, Run, commands},
 };
 use crate::{
-    node::{
-        DEADLINE_MAX, DataType, Element, Entry, Expiry, Moment, UnixMillis,
-        error::{Error, VALUE_SETTING},
-        export::Elements,
-    },
+    error::{Error, VALUE_SETTING},
+    export::Elements,
+    node::{DEADLINE_MAX, DataType, Element, Entry, Expiry, Moment, UnixMillis},
     rdb::{
         STRING,
         collection::Decoder,
@@ -30,7 +28,7 @@ use crate::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "dump" 2 ONE_KEY => Read, "generic" "2.6.0" [ReadOnly] Run::Keys(dump), "Returns a value in the format of RESTORE.";
     "restore" -4 ONE_KEY => Replace, "generic" "2.6.0" [Write DenyOom] Run::Keys(restore), "Creates a key from the output of DUMP.";
 };
@@ -102,7 +100,7 @@ fn dump(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done 
 }
 
 /// `None` if all fields of a hash have expired.
-pub fn payload_of(entry: &Entry, moment: Moment, len_max: usize) -> Result<Option<Vec<u8>>, Fail> {
+pub(super) fn payload_of(entry: &Entry, moment: Moment, len_max: usize) -> Result<Option<Vec<u8>>, Fail> {
     let Some(collection) = entry.collection(moment.engine_now()) else {
         return Ok(Some(encode(&entry.value().map_err(Error::from_engine)?)));
     };

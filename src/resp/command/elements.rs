@@ -8,7 +8,8 @@ use super::{
     scan::{Options, cursor},
 };
 use crate::{
-    node::{Collection, DataType, Element, glob},
+    glob,
+    node::{Collection, DataType, Element},
     resp::{
         fail::{Done, Fail},
         wire::{
@@ -20,7 +21,12 @@ use crate::{
 };
 
 /// `HSCAN`, `SSCAN` and `ZSCAN`. A small collection is returned whole.
-pub fn scan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, data_type: DataType) -> Done {
+pub(super) fn scan(
+    keys: &mut Keys<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    data_type: DataType,
+) -> Done {
     let from = cursor(&args[2])?;
     let found = keys.read(&args[1], data_type)?;
     let (mut elements, mut next, mut is_pair) = (Vec::new(), 0, false);
@@ -46,7 +52,12 @@ pub fn scan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, data
 }
 
 /// `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`. With a negative count an element may come several times.
-pub fn random(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, data_type: DataType) -> Done {
+pub(super) fn random(
+    keys: &mut Keys<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    data_type: DataType,
+) -> Done {
     if data_type == DataType::Set && args.len() > 3 {
         return Err(Fail::SYNTAX);
     }
@@ -92,7 +103,7 @@ pub fn random(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, da
 }
 
 /// `count` distinct random elements, or all of them.
-pub fn sample<'a>(keys: &Keys<'_, '_>, view: Collection<'a>, count: usize) -> Vec<Element<'a>> {
+pub(super) fn sample<'a>(keys: &Keys<'_, '_>, view: Collection<'a>, count: usize) -> Vec<Element<'a>> {
     let len = view.len();
     if count <= len / 3 {
         let mut seen = HashSet::new();

@@ -15,7 +15,7 @@ use crate::{
 
 /// The unit and the origin of a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
+pub(super) enum Unit {
     /// Seconds from now.
     Seconds,
     /// Milliseconds from now.
@@ -28,7 +28,7 @@ pub enum Unit {
 
 impl Unit {
     /// The unit of an option of `SET` and `GETEX`.
-    pub fn of_option(word: &[u8]) -> Option<Unit> {
+    pub(super) fn of_option(word: &[u8]) -> Option<Unit> {
         let names = [
             ("EX", Unit::Seconds),
             ("PX", Unit::Millis),
@@ -39,7 +39,7 @@ impl Unit {
     }
 
     /// The instant in milliseconds since 1970, negative if it is earlier. `None` if it overflows.
-    pub fn instant(self, number: i64, now: UnixMillis) -> Option<i64> {
+    pub(super) fn instant(self, number: i64, now: UnixMillis) -> Option<i64> {
         let millis = match self {
             Unit::Seconds | Unit::AtSeconds => number.checked_mul(1000)?,
             Unit::Millis | Unit::AtMillis => number,
@@ -52,20 +52,20 @@ impl Unit {
 }
 
 /// The deadline for a new value. `number` must be positive.
-pub fn deadline(name: &str, unit: Unit, number: &[u8], now: UnixMillis) -> Result<UnixMillis, Fail> {
+pub(super) fn deadline(name: &str, unit: Unit, number: &[u8], now: UnixMillis) -> Result<UnixMillis, Fail> {
     let number = number::integer(number).ok_or(Fail::NOT_AN_INTEGER)?;
     let instant = unit.instant(number, now).filter(|_| number > 0);
     instant.map(clamped).ok_or_else(|| Fail::expire_time(name))
 }
 
 /// The nearest deadline that the index can store.
-pub fn clamped(instant: i64) -> UnixMillis {
+pub(super) fn clamped(instant: i64) -> UnixMillis {
     UnixMillis(u64::try_from(instant).unwrap_or(0).min(DEADLINE_MAX))
 }
 
 /// The options of `EXPIRE` that restrict which deadlines it replaces.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Only {
+pub(super) struct Only {
     absent: bool,
     present: bool,
     greater: bool,
@@ -73,7 +73,7 @@ pub struct Only {
 }
 
 impl Only {
-    pub fn parse<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<Only, Fail> {
+    pub(super) fn parse<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<Only, Fail> {
         let mut only = Only::default();
         for word in words {
             match word {
@@ -97,7 +97,7 @@ impl Only {
     }
 
     /// A key without a deadline counts as one with the latest deadline.
-    pub fn allows(self, old: Option<UnixMillis>, new: UnixMillis) -> bool {
+    pub(super) fn allows(self, old: Option<UnixMillis>, new: UnixMillis) -> bool {
         !(self.absent && old.is_some()
             || self.present && old.is_none()
             || self.greater && old.is_none_or(|old| new <= old)
@@ -105,19 +105,19 @@ impl Only {
     }
 }
 
-pub fn expire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn expire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire_by("expire", Unit::Seconds, keys, args, reply)
 }
 
-pub fn pexpire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn pexpire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire_by("pexpire", Unit::Millis, keys, args, reply)
 }
 
-pub fn expireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn expireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire_by("expireat", Unit::AtSeconds, keys, args, reply)
 }
 
-pub fn pexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn pexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire_by("pexpireat", Unit::AtMillis, keys, args, reply)
 }
 
@@ -130,26 +130,26 @@ fn expire_by(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, re
     Ok(())
 }
 
-pub fn persist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn persist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let timed = keys.deadline(&args[1]).flatten().is_some();
     reply.int((timed && keys.expire(&args[1], None)).into());
     Ok(())
 }
 
-pub fn ttl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn ttl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     // Rounded, as redis-server does it.
     tell(keys, args, reply, |at, now| at.0.saturating_sub(now.0).saturating_add(500) / 1000)
 }
 
-pub fn pttl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn pttl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     tell(keys, args, reply, millis_left)
 }
 
-pub fn expiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn expiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     tell(keys, args, reply, |at, _| at.0 / 1000)
 }
 
-pub fn pexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn pexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     tell(keys, args, reply, |at, _| at.0)
 }
 

@@ -2,7 +2,7 @@
 
 /// A flag of redis-server, or from `Consumes` on one of our own. `movablekeys` is absent, because it follows from the positions of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flag {
+pub(crate) enum Flag {
     /// The command may change data, so a replica refuses it.
     Write,
     /// The command reads keys, and changes none.
@@ -68,7 +68,7 @@ pub enum Flag {
 
 impl Flag {
     /// The name in the reply of `COMMAND`, which leaves out our own flags.
-    pub fn name(self) -> Option<&'static str> {
+    pub(crate) fn name(self) -> Option<&'static str> {
         Some(match self {
             Flag::Write => "write",
             Flag::ReadOnly => "readonly",
@@ -109,10 +109,10 @@ impl Flag {
 
 /// The flags of a command as bits, so that a request tests one with a single instruction.
 #[derive(Clone, Copy, Debug)]
-pub struct FlagSet(u64);
+pub(crate) struct FlagSet(u64);
 
 impl FlagSet {
-    pub const fn of(flags: &[Flag]) -> FlagSet {
+    pub(crate) const fn of(flags: &[Flag]) -> FlagSet {
         match flags {
             [] => FlagSet(0),
             [first, rest @ ..] => FlagSet(FlagSet::of(rest).0 | (1 << *first as u32)),
@@ -120,7 +120,7 @@ impl FlagSet {
     }
 
     #[inline]
-    pub const fn has(self, flag: Flag) -> bool {
+    pub(crate) const fn has(self, flag: Flag) -> bool {
         self.0 & (1 << flag as u32) != 0
     }
 }

@@ -2,7 +2,8 @@
 
 use super::{keys::Keys, options::Words};
 use crate::{
-    node::{DATABASES, DataType, Key},
+    databases::DATABASES,
+    node::{DataType, Key},
     placement::Placement,
     resp::{
         fail::{Done, Fail},
@@ -15,40 +16,40 @@ use crate::{
     },
 };
 
-pub fn del(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn del(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let deleted = args.from(1).iter().filter(|key| keys.delete(key)).count();
     reply.int(deleted as i64);
     Ok(())
 }
 
 /// A key that is named twice counts twice.
-pub fn exists(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn exists(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(args.from(1).iter().filter(|key| keys.exists(key)).count() as i64);
     Ok(())
 }
 
-pub fn touch(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn touch(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(args.from(1).iter().filter(|key| keys.touch(key)).count() as i64);
     Ok(())
 }
 
-pub fn type_of(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn type_of(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.simple(keys.peek(&args[1]).map_or("none", |entry| type_name(entry.data_type())));
     Ok(())
 }
 
 /// The name of a type; `None` is a string.
-pub fn type_name(data_type: Option<DataType>) -> &'static str {
+pub(crate) fn type_name(data_type: Option<DataType>) -> &'static str {
     data_type.map_or("string", DataType::as_str)
 }
 
-pub fn rename(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn rename(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     move_to(keys, &args[1], &args[2], true)?;
     reply.ok();
     Ok(())
 }
 
-pub fn renamenx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn renamenx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(move_to(keys, &args[1], &args[2], false)?.into());
     Ok(())
 }
@@ -69,7 +70,7 @@ fn move_to(keys: &mut Keys<'_, '_>, from: &[u8], to: &[u8], replaces: bool) -> R
     Ok(true)
 }
 
-pub fn copy(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn copy(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (mut namespace, mut replaces) = (keys.namespace, false);
     let mut words = Words::new(args, 3);
     while let Some(word) = words.next() {
@@ -95,7 +96,7 @@ pub fn copy(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
 }
 
 /// `MOVE`: the same key in another namespace, if it is free there.
-pub fn move_key(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn move_key(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (key, namespace) = (&args[1], database(&args[2])?);
     if namespace == keys.namespace {
         return Err(Fail::text("ERR source and destination objects are the same"));
@@ -114,7 +115,7 @@ pub fn move_key(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 
 /// `SWAPDB`: moves every key to the other database, in one transaction. That takes as long as writing all of them, and has the
 /// limit of a transaction.
-pub fn swapdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn swapdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     for (n, wrong) in [(1, "ERR invalid first DB index"), (2, "ERR invalid second DB index")] {
         let number = number::integer(&args[n]).and_then(|number| i32::try_from(number).ok());
         number.ok_or(Fail::text(wrong))?;
@@ -148,18 +149,18 @@ pub fn swapdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 /// The number of a namespace.
-pub fn database(text: &[u8]) -> Result<u16, Fail> {
+pub(crate) fn database(text: &[u8]) -> Result<u16, Fail> {
     let number = number::integer(text).ok_or(Fail::NOT_AN_INTEGER)?;
     u16::try_from(number).ok().filter(|n| *n < DATABASES).ok_or(Fail::DB_OUT_OF_RANGE)
 }
 
-pub fn select(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn select(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     keys.namespace = database(&args[1])?;
     reply.ok();
     Ok(())
 }
 
-pub fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     check_flush(args)?;
     cancel_moves(keys)?;
     keys.tx.flush(Some(keys.namespace));
@@ -172,7 +173,7 @@ pub fn flushdb(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-pub fn flushall(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn flushall(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     check_flush(args)?;
     cancel_moves(keys)?;
     keys.tx.flush(None);

@@ -3,17 +3,19 @@
 //! The bytes, joined, are commands in RESP, beginning in database 0. The reply is that of the last one. Two more commands exist there:
 //!
 //! ```text
-//! ELEMENTS key type bytes     adds to a collection; the bytes are those of `node::export::Elements`
+//! ELEMENTS key type bytes     adds to a collection; the bytes are those of `export::Elements`
 //! DROPSLOTS slots cursor      deletes the keys of these slots in one page of a scan, and returns the next cursor
 //! ```
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 
 use super::{keys::Keys, row::Run, scan::cursor, script::inside, table::find};
 use crate::{
-    node::{Cursor, DATABASES, DataType, export::Elements},
+    databases::DATABASES,
+    export::Elements,
+    node::{Cursor, DataType},
     placement::Slots,
     resp::{
         fail::{Done, Fail, quoted, too_long},
@@ -26,12 +28,12 @@ use crate::{
 
 const DROP_PAGE: usize = 5000;
 
-pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     run_with(keys, args, reply, repeat)
 }
 
 /// `repeat` runs each command of the batch.
-pub fn run_with(
+pub(crate) fn run_with(
     keys: &mut Keys<'_, '_>,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -55,7 +57,7 @@ pub fn run_with(
     Ok(())
 }
 
-pub fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn repeat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[0], args.len()) {
         (w, 4) if is(w, "ELEMENTS") => {
             let data_type = DataType::ALL.into_iter().find(|known| is(&args[2], known.as_str()));

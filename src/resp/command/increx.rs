@@ -79,7 +79,7 @@ impl<'a> Options<'a> {
     }
 }
 
-pub fn increx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn increx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, key) = (Options::parse(args)?, &args[1]);
     let deadline = options
         .expiry

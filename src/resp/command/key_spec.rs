@@ -9,7 +9,7 @@ use crate::resp::wire::{
 
 /// The positions of the keys of a command. Its name has position 0.
 #[derive(Clone, Copy, Debug)]
-pub enum KeySpec {
+pub(crate) enum KeySpec {
     None,
     /// First key, last key (negative: from the end), step.
     Range(i32, i32, i32),
@@ -37,7 +37,7 @@ pub enum KeySpec {
 
 /// The kind of access that a command has to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyUse {
+pub(crate) enum KeyUse {
     /// Reads the key's existence, type or size.
     Inspect,
     Read,
@@ -64,7 +64,7 @@ pub enum KeyUse {
 
 impl KeyUse {
     /// The flags for this use in a key specification of `COMMAND`.
-    pub fn flags(self) -> &'static [&'static str] {
+    pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
             KeyUse::Inspect => &["RO"],
             KeyUse::Read => &["RO", "access"],
@@ -84,12 +84,12 @@ impl KeyUse {
     }
 }
 
-pub const NO_KEYS: KeySpec = KeySpec::None;
-pub const ONE_KEY: KeySpec = KeySpec::Range(1, 1, 1);
+pub(crate) const NO_KEYS: KeySpec = KeySpec::None;
+pub(crate) const ONE_KEY: KeySpec = KeySpec::Range(1, 1, 1);
 
 impl KeySpec {
     /// The keys of a request.
-    pub fn of(self, args: Args<'_>) -> Vec<&[u8]> {
+    pub(crate) fn of(self, args: Args<'_>) -> Vec<&[u8]> {
         let first = || args.get(1).into_iter();
         match self {
             KeySpec::None => Vec::new(),
@@ -111,7 +111,7 @@ impl KeySpec {
     }
 
     /// First key, last key and step of the keys at fixed positions, as `COMMAND` reports them.
-    pub fn fixed(self) -> [i32; 3] {
+    pub(crate) fn fixed(self) -> [i32; 3] {
         match self {
             KeySpec::Range(first, last, step) => [first, last, step],
             KeySpec::DestinationAndCounted | KeySpec::Sort | KeySpec::GeoRadius { .. } => [1; 3],
@@ -121,7 +121,7 @@ impl KeySpec {
     }
 
     /// Whether the positions depend on the values of arguments.
-    pub fn is_movable(self) -> bool {
+    pub(crate) fn is_movable(self) -> bool {
         !matches!(self, KeySpec::None | KeySpec::Range(..))
     }
 }
@@ -132,7 +132,11 @@ fn counted(args: Args<'_>, at: usize, step: usize) -> impl Iterator<Item = &[u8]
 }
 
 /// The values of these options of `SORT` and `GEORADIUS`, whose options begin at `from`.
-pub fn option_values<'a>(args: Args<'a>, from: usize, names: &[&str]) -> impl Iterator<Item = &'a [u8]> {
+pub(crate) fn option_values<'a>(
+    args: Args<'a>,
+    from: usize,
+    names: &[&str],
+) -> impl Iterator<Item = &'a [u8]> {
     let mut words = args.from(from).iter();
     std::iter::from_fn(move || {
         loop {

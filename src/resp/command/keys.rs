@@ -11,10 +11,10 @@ use std::{
 };
 
 use crate::{
+    error::{Code, Error},
     node::{
         AckBarrier, Collection, Condition, DataType, Editor, Entry, Expiry, IncrOutcome, Key, Moment,
         UnixMillis, Value,
-        error::{Code, Error},
         messages::Message,
         transaction::{Prepared, Refused, StringView, Transaction, Write},
     },
@@ -31,7 +31,7 @@ use crate::{
 
 /// The commands that share a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// One command that reads one key.
     Lookup,
     /// Another command.
@@ -42,7 +42,7 @@ pub enum Mode {
 
 /// The keys of the selected namespace, in a transaction.
 #[derive(Debug)]
-pub struct Keys<'a, 'n> {
+pub(crate) struct Keys<'a, 'n> {
     pub shared: &'a Shared,
     pub session: &'a Session,
     pub tx: &'a mut Transaction<'n>,
@@ -64,7 +64,7 @@ pub struct Keys<'a, 'n> {
 
 /// Whether a transaction consumes or produces work. Only a consumer may use the reserve of a full store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QueueRole {
+pub(crate) enum QueueRole {
     Undecided,
     /// It took work before it added any data, and has not added to the key that it took from.
     Consumer {
@@ -75,7 +75,7 @@ pub enum QueueRole {
 
 /// What follows the commit of a transaction.
 #[derive(Debug, Default)]
-pub struct Afterwards {
+pub(crate) struct Afterwards {
     pub events: Vec<Event>,
     /// The messages that scripts have published.
     pub messages: Vec<Message>,
@@ -90,7 +90,7 @@ pub struct Afterwards {
 
 /// A collection that was read. Later writes do not change it.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub(crate) struct Found {
     entry: Option<Entry>,
     data_type: DataType,
     now: UnixMillis,
@@ -98,20 +98,20 @@ pub struct Found {
 
 impl Found {
     /// Its elements; none if the key is absent.
-    pub fn view(&self) -> Collection<'_> {
+    pub(crate) fn view(&self) -> Collection<'_> {
         self.entry
             .as_ref()
             .and_then(|entry| entry.collection(self.now))
             .unwrap_or(Collection::empty(self.data_type))
     }
 
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.entry.is_some()
     }
 }
 
 impl<'a, 'n> Keys<'a, 'n> {
-    pub fn new(
+    pub(crate) fn new(
         shared: &'a Shared,
         session: &'a Session,
         tx: &'a mut Transaction<'n>,
@@ -134,47 +134,47 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Whether other commands share the transaction. If not, a command may read the node directly, and needs no locks.
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.mode == Mode::Multi
     }
 
     /// The longest value, and the longest element.
-    pub fn value_len_max(&self) -> usize {
+    pub(crate) fn value_len_max(&self) -> usize {
         self.shared.node.engine().max_value_bytes()
     }
 
     /// The longest reply to one command.
-    pub fn reply_len_max(&self) -> usize {
+    pub(crate) fn reply_len_max(&self) -> usize {
         self.shared.message_len_max()
     }
 
     /// Whether other replica sets have a part of the keys.
-    pub fn is_clustered(&self) -> bool {
-        self.shared.node.placement().is_some()
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.shared.node.topology().placement().is_some()
     }
 
     /// The time of the transaction, by both clocks.
-    pub fn moment(&self) -> Moment {
+    pub(crate) fn moment(&self) -> Moment {
         self.tx.moment()
     }
 
     /// The time of the transaction by the system clock, which all deadlines in this type use.
-    pub fn now(&self) -> UnixMillis {
+    pub(crate) fn now(&self) -> UnixMillis {
         self.moment().now()
     }
 
     /// The time from which a TTL is reported. Not behind the system clock, from which a client may have computed the deadline;
     /// but within a transaction the time stands still.
-    pub fn now_for_ttl(&self) -> UnixMillis {
+    pub(crate) fn now_for_ttl(&self) -> UnixMillis {
         if self.is_shared() { self.now() } else { self.now().max(self.shared.node.storage().wall_clock()) }
     }
 
     /// A random number. The log gets what it has chosen.
-    pub fn random(&self) -> u64 {
+    pub(crate) fn random(&self) -> u64 {
         RandomState::new().hash_one(self.namespace)
     }
 
-    pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+    pub(crate) fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
         Key { namespace: self.namespace, bytes }
     }
 
@@ -190,12 +190,12 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The entries whose values the command has needed and seen as absent, because they are in the tier.
     #[inline]
-    pub fn take_cold(&mut self) -> Option<Vec<Entry>> {
+    pub(crate) fn take_cold(&mut self) -> Option<Vec<Entry>> {
         if self.lacks_value { self.looked_up.take().map(Vec::from_iter) } else { self.tx.take_cold() }
     }
 
     /// The entry of a key, of any type. Counts as an access.
-    pub fn entry(&mut self, key: &[u8]) -> Option<Entry> {
+    pub(crate) fn entry(&mut self, key: &[u8]) -> Option<Entry> {
         let entry = match (self.mode, self.counts_reads()) {
             (Mode::Lookup, counts) => {
                 let entry = self.look_up(key, counts);
@@ -209,12 +209,12 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Counts an access, even after `CLIENT NO-TOUCH`. Returns whether the key exists.
-    pub fn touch(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn touch(&mut self, key: &[u8]) -> bool {
         self.look_up(key, true).is_some()
     }
 
     /// The type, length and deadline of a key, whose value may be cold. Does not count as an access.
-    pub fn peek(&mut self, key: &[u8]) -> Option<Entry> {
+    pub(crate) fn peek(&mut self, key: &[u8]) -> Option<Entry> {
         self.look_up(key, false)
     }
 
@@ -231,12 +231,12 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// The collection of an entry; `None` for a string.
-    pub fn view<'e>(&self, entry: &'e Entry) -> Option<Collection<'e>> {
+    pub(crate) fn view<'e>(&self, entry: &'e Entry) -> Option<Collection<'e>> {
         entry.collection(self.tx.expired_until())
     }
 
     /// The collection of a key, which must have this type if it exists.
-    pub fn read(&mut self, key: &[u8], data_type: DataType) -> Result<Found, Fail> {
+    pub(crate) fn read(&mut self, key: &[u8], data_type: DataType) -> Result<Found, Fail> {
         let entry = self.entry(key);
         if entry.as_ref().is_some_and(|entry| entry.data_type() != Some(data_type)) {
             return Err(Fail::WRONG_TYPE);
@@ -247,13 +247,13 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// An editor for the collection of a key, which must have this type if it exists.
-    pub fn edit<'t>(&'t mut self, key: &'t [u8], data_type: DataType) -> Result<Editor<'t>, Fail> {
+    pub(crate) fn edit<'t>(&'t mut self, key: &'t [u8], data_type: DataType) -> Result<Editor<'t>, Fail> {
         let key = self.key(key);
         self.tx.edit(key, data_type).map_err(|_| Fail::WRONG_TYPE)
     }
 
     /// Makes the client wait until one of the keys in these arguments has elements. Inside `MULTI` nothing waits.
-    pub fn block(&self, keys: Range<usize>, data_type: DataType, timeout: Option<Duration>) -> Done {
+    pub(crate) fn block(&self, keys: Range<usize>, data_type: DataType, timeout: Option<Duration>) -> Done {
         if self.mode == Mode::Multi {
             Ok(())
         } else {
@@ -269,13 +269,13 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Makes the client wait for elements after the writes of the command are committed. Inside `MULTI` nothing waits.
-    pub fn block_afterwards(&mut self, block: Block) {
+    pub(crate) fn block_afterwards(&mut self, block: Block) {
         self.afterwards.get_or_insert_default().blocks = (self.mode != Mode::Multi).then(|| Box::new(block));
     }
 
     /// [`entry`](Self::entry), for a command that does nothing else.
     #[inline]
-    pub fn entry_only(&mut self, key: &[u8]) -> Result<Option<Entry>, Fail> {
+    pub(crate) fn entry_only(&mut self, key: &[u8]) -> Result<Option<Entry>, Fail> {
         if self.mode == Mode::Multi {
             return Ok(self.entry(key));
         }
@@ -288,7 +288,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// The strings of these keys at one moment, for a command that does nothing else and is not [shared](Self::is_shared). A
     /// collection counts as absent.
-    pub fn strings_only(&mut self, names: Args<'_>) -> Result<Vec<Option<Entry>>, Fail> {
+    pub(crate) fn strings_only(&mut self, names: Args<'_>) -> Result<Vec<Option<Entry>>, Fail> {
         let keys = Vec::from_iter(names.iter().map(|name| self.key(name)));
         let mut entries = self.shared.node.look_up_many(&keys, self.counts_reads(), &mut self.barrier);
         let mut cold = Vec::new();
@@ -317,7 +317,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Keeps a copy of the elements that are about to be popped, if they are redelivered.
-    pub fn hold(&mut self, key: &[u8], pop: Pop) -> Done {
+    pub(crate) fn hold(&mut self, key: &[u8], pop: Pop) -> Done {
         let key = self.key(key);
         // A script and a transaction can put the element elsewhere themselves.
         if self.mode != Mode::Multi
@@ -330,7 +330,7 @@ impl<'a, 'n> Keys<'a, 'n> {
 
     /// [`set`](Self::set) if the condition holds, for a command that does nothing else. Returns whether it held.
     #[inline]
-    pub fn set_only(
+    pub(crate) fn set_only(
         &mut self,
         key: &[u8],
         value: &[u8],
@@ -359,7 +359,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// [`add`](Self::add), for a command that does nothing else.
-    pub fn add_only(&mut self, key: &[u8], by: i64) -> Result<i64, Fail> {
+    pub(crate) fn add_only(&mut self, key: &[u8], by: i64) -> Result<i64, Fail> {
         if self.mode != Mode::Multi
             && let IncrOutcome::Value(value) =
                 self.shared.node.add_now(self.key(key), by, &mut self.barrier)?
@@ -372,12 +372,12 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// The value of a key, which must be a string if it exists.
-    pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
+    pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Value>, Fail> {
         Ok(self.entry(key).map(|entry| self.shared.node.storage().value_of(&entry)).transpose()?)
     }
 
     /// As [`get`](Self::get), for a command that may read only parts of the string.
-    pub fn string(&mut self, key: &[u8]) -> Result<Option<StringView>, Fail> {
+    pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<StringView>, Fail> {
         if self.mode == Mode::Lookup {
             return Ok(self
                 .entry(key)
@@ -390,13 +390,13 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Whether a key has this string. One of another length is not decompressed.
-    pub fn equals(&mut self, key: &[u8], wanted: &[u8]) -> Result<bool, Fail> {
+    pub(crate) fn equals(&mut self, key: &[u8], wanted: &[u8]) -> Result<bool, Fail> {
         Ok(self.len(key)?.is_none_or(|len| len == wanted.len())
             && self.get(key)?.is_some_and(|value| *value == *wanted))
     }
 
     /// Refuses a string of this length if it is too long.
-    pub fn check_len(&self, len: usize) -> Done {
+    pub(crate) fn check_len(&self, len: usize) -> Done {
         if len > self.value_len_max() {
             Err(Fail::string_too_long(len as u64, self.value_len_max()))
         } else {
@@ -405,7 +405,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// The length of a string, which is not decompressed for it.
-    pub fn len(&mut self, key: &[u8]) -> Result<Option<usize>, Fail> {
+    pub(crate) fn len(&mut self, key: &[u8]) -> Result<Option<usize>, Fail> {
         if self.mode != Mode::Lookup {
             return self.tx.len(self.key(key)).map_err(|_| Fail::WRONG_TYPE);
         }
@@ -415,12 +415,12 @@ impl<'a, 'n> Keys<'a, 'n> {
         }
     }
 
-    pub fn exists(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn exists(&mut self, key: &[u8]) -> bool {
         self.held(key).is_some()
     }
 
     /// The deadline of a key; `None` if the key is absent.
-    pub fn deadline(&mut self, key: &[u8]) -> Option<Option<UnixMillis>> {
+    pub(crate) fn deadline(&mut self, key: &[u8]) -> Option<Option<UnixMillis>> {
         Some(self.held(key)?.map(|deadline| self.moment().to_system(deadline)))
     }
 
@@ -441,7 +441,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Writes a string, whatever the key held. A deadline in the past deletes the key.
-    pub fn set(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
+    pub(crate) fn set(&mut self, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
         if self.has_passed(deadline) {
             self.delete(key);
         } else {
@@ -451,7 +451,13 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// As [`set`](Self::set), with the `Content-Type` that HTTP returns for the string.
-    pub fn set_typed(&mut self, key: &[u8], value: &[u8], content_type: &str, deadline: Option<UnixMillis>) {
+    pub(crate) fn set_typed(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        content_type: &str,
+        deadline: Option<UnixMillis>,
+    ) {
         if self.has_passed(deadline) {
             self.delete(key);
         } else {
@@ -462,7 +468,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     #[inline]
-    pub fn has_passed(&self, deadline: Option<UnixMillis>) -> bool {
+    pub(crate) fn has_passed(&self, deadline: Option<UnixMillis>) -> bool {
         deadline.is_some_and(|at| at <= self.now() && !self.tx.is_import())
     }
 
@@ -474,19 +480,25 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// As [`set`](Self::set), but publishes only `event`.
-    pub fn put(&mut self, event: &'static str, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
+    pub(crate) fn put(
+        &mut self,
+        event: &'static str,
+        key: &[u8],
+        value: &[u8],
+        deadline: Option<UnixMillis>,
+    ) {
         self.write(key, value, deadline);
         self.event(event, key);
     }
 
     /// Writes the value and the deadline of an entry to a key.
-    pub fn copy(&mut self, event: &'static str, entry: &Entry, key: &[u8]) {
+    pub(crate) fn copy(&mut self, event: &'static str, entry: &Entry, key: &[u8]) {
         self.tx.copy(entry, self.key(key), Expiry::from(entry.deadline()));
         self.event(event, key);
     }
 
     /// Changes a string, or creates it. Keeps its media type and deadline.
-    pub fn change(&mut self, event: &'static str, key: &[u8], value: &[u8]) -> Done {
+    pub(crate) fn change(&mut self, event: &'static str, key: &[u8], value: &[u8]) -> Done {
         self.check_len(value.len())?;
         let old = self.peek(key);
         let content_type = old.as_ref().filter(|old| old.data_type().is_none()).and_then(Entry::content_type);
@@ -497,7 +509,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Replaces bytes of a string at each of these offsets. Creates or extends it with zeros if necessary.
-    pub fn patch(&mut self, event: &'static str, key: &[u8], patches: &[(usize, &[u8])]) -> Done {
+    pub(crate) fn patch(&mut self, event: &'static str, key: &[u8], patches: &[(usize, &[u8])]) -> Done {
         patches.iter().try_for_each(|(offset, bytes)| self.check_len(offset.saturating_add(bytes.len())))?;
         self.tx.patch(self.key(key), patches).map_err(Error::from_engine)?;
         self.event(event, key);
@@ -505,7 +517,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Adds to a counter. An absent one begins with 0. Returns the new value.
-    pub fn add(&mut self, key: &[u8], by: i64) -> Result<i64, Fail> {
+    pub(crate) fn add(&mut self, key: &[u8], by: i64) -> Result<i64, Fail> {
         let before = match self.get(key)? {
             Some(value) => number::integer(&value).ok_or(Fail::NOT_AN_INTEGER)?,
             None => 0,
@@ -515,7 +527,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         Ok(after)
     }
 
-    pub fn delete(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
         let was_there = self.clear(key);
         if was_there {
             self.event("del", key);
@@ -524,12 +536,12 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Deletes a key without a keyspace event. Returns whether it existed.
-    pub fn clear(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn clear(&mut self, key: &[u8]) -> bool {
         self.tx.delete(self.key(key))
     }
 
     /// Changes the deadline of a key. One in the past deletes the key.
-    pub fn expire(&mut self, key: &[u8], deadline: Option<UnixMillis>) -> bool {
+    pub(crate) fn expire(&mut self, key: &[u8], deadline: Option<UnixMillis>) -> bool {
         let was_there = self.tx.touch(self.key(key), self.expiry(deadline));
         let event = match deadline {
             None => "persist",
@@ -542,7 +554,7 @@ impl<'a, 'n> Keys<'a, 'n> {
         was_there
     }
 
-    pub fn event(&mut self, name: &'static str, key: &[u8]) {
+    pub(crate) fn event(&mut self, name: &'static str, key: &[u8]) {
         if self.shared.changes.notifications.is_on() {
             self.afterwards.get_or_insert_default().events.push(Event {
                 name,
@@ -553,7 +565,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Publishes a message when the transaction is done.
-    pub fn publish(&mut self, message: Message) -> Done {
+    pub(crate) fn publish(&mut self, message: Message) -> Done {
         let max = self.reply_len_max();
         self.message_bytes += message.len();
         if self.message_bytes > max {
@@ -566,7 +578,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// Shows the call of a script to monitors when the transaction is done, because it may run several times.
-    pub fn monitor(&mut self, args: Args<'_>) {
+    pub(crate) fn monitor(&mut self, args: Args<'_>) {
         let now = self.now();
         let (lines, bytes) = &mut self.afterwards.get_or_insert_default().monitored;
         // More than this would disconnect a monitor anyway.
@@ -578,7 +590,7 @@ impl<'a, 'n> Keys<'a, 'n> {
     }
 
     /// The event of an edit, and `del` if that has removed the last element.
-    pub fn edited(&mut self, name: &'static str, key: &[u8]) {
+    pub(crate) fn edited(&mut self, name: &'static str, key: &[u8]) {
         self.event(name, key);
         if self.shared.changes.notifications.is_on() && !self.exists(key) {
             self.event("del", key);

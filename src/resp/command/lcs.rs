@@ -29,7 +29,7 @@ impl Match {
     }
 }
 
-pub fn lcs(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn lcs(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (mut wants_len, mut wants_matches, mut with_len, mut len_min) = (false, false, false, 0);
     let mut words = Words::new(args, 3);
     while let Some(word) = words.next() {

@@ -12,7 +12,7 @@ use super::{
     table::TABLE,
 };
 use crate::{
-    node::glob,
+    glob,
     resp::{
         acl::category::Categories,
         fail::{Done, Fail},
@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-pub fn command(renames: &Renames, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn command(renames: &Renames, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let named = || args.from(2).iter().map(|name| find_as(renames, name)).collect::<Vec<_>>();
     match (args.get(1), args.len()) {
         (word, ..3) if word.is_none_or(|w| is(w, "INFO")) => {
@@ -93,7 +93,7 @@ fn list(renames: &Renames, is_wanted: impl Fn(&Command) -> bool, reply: &mut Rep
 }
 
 /// Writes the names of the commands and subcommands of a category.
-pub fn list_category(renames: &Renames, category: Categories, reply: &mut Reply<'_>) {
+pub(crate) fn list_category(renames: &Renames, category: Categories, reply: &mut Reply<'_>) {
     let mut names = Vec::new();
     for command in enabled(renames) {
         let below = subcommands_of(command.name);
@@ -246,7 +246,7 @@ fn write_docs(command: &Command, reply: &mut Reply<'_>) {
 
 /// Notes the keys that a command is about to read, if its client caches them.
 #[inline]
-pub fn track(shared: &Shared, session: &Session, command: &Command, args: Args<'_>) {
+pub(crate) fn track(shared: &Shared, session: &Session, command: &Command, args: Args<'_>) {
     if let Some(tracked) = &session.tracked
         && !tracked.mode.is_broadcast
         && tracked.mode.opts_in == tracked.is_exception

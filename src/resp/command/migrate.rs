@@ -4,7 +4,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, Connection, resp::Value};
+use emberkeep_client::internal::{Address, Connection, resp::Value};
 
 use super::{admin::waiting::Waiting, dump::payload_of, options::int};
 use crate::{
@@ -55,11 +55,11 @@ impl Options {
 }
 
 /// The arguments that are keys; none if they are malformed.
-pub fn keys_at(args: Args<'_>) -> Range<usize> {
+pub(super) fn keys_at(args: Args<'_>) -> Range<usize> {
     Options::parse(args).map_or(0..0, |options| options.keys)
 }
 
-pub fn migrate<'a>(
+pub(super) fn migrate<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,
@@ -71,7 +71,7 @@ pub fn migrate<'a>(
         let port = u16::try_from(int(&args[2])?).map_err(|_| Fail::NOT_AN_INTEGER)?;
         // Uses TLS if this node's HTTP address does, so that a password that arrived encrypted also leaves encrypted.
         let address = Address::new(String::from_utf8_lossy(&args[1]), port)
-            .encrypted(shared.node.names().http.starts_with("https:"));
+            .encrypted(shared.node.log().names().http.starts_with("https:"));
         int(&args[4])?;
         let timeout = Duration::from_millis(
             u64::try_from(int(&args[5])?).ok().filter(|millis| *millis > 0).unwrap_or(1000),
@@ -149,7 +149,7 @@ impl Migration<'_> {
     fn transact<T>(&self, work: impl Fn(&mut Transaction<'_>) -> T) -> Result<T, Fail> {
         let (node, mut barrier) = (&self.shared.node, AckBarrier::default());
         let outcome = node.transact(&mut barrier, |tx| Ok(work(tx)))?;
-        tokio::runtime::Handle::current().block_on(node.wait_for(barrier))?;
+        tokio::runtime::Handle::current().block_on(node.log().wait_for(barrier))?;
         Ok(outcome)
     }
 

@@ -1,7 +1,7 @@
 //! Commands of redis-server that are deliberately not supported, with the explanation that a client gets.
 
 /// The explanations, each with its commands.
-pub static MISSING: &[(&str, &[&str])] = &[
+pub(crate) static MISSING: &[(&str, &[&str])] = &[
     (
         "it has no counterpart in this server",
         &["failover", "debug", "pfdebug", "pfselftest", "restore-asking"],
@@ -13,7 +13,7 @@ pub static MISSING: &[(&str, &[&str])] = &[
 ];
 
 /// The name and the explanation, if the command is in the list.
-pub fn why_not(name: &[u8]) -> Option<(&'static str, &'static str)> {
+pub(crate) fn why_not(name: &[u8]) -> Option<(&'static str, &'static str)> {
     let lower = name.to_ascii_lowercase();
     let of = |names: &[&'static str]| names.iter().find(|known| known.as_bytes() == lower).copied();
     MISSING.iter().find_map(|(what, names)| Some((of(names)?, *what)))
@@ -44,7 +44,7 @@ const OTHERS: [(&str, &str); 8] = [
 const MODULES: [&str; 8] = ["bf", "cf", "cms", "ft", "json", "tdigest", "topk", "ts"];
 
 /// Whether other servers have this `command` or `command|subcommand`, and this one lacks it. An ACL rule may name it.
-pub fn is_missing(name: &str) -> bool {
+pub(crate) fn is_missing(name: &str) -> bool {
     let (command, word) = name.split_once('|').unwrap_or((name, ""));
     let is_listed = |parent, name| {
         OTHERS.iter().any(|(of, names)| *of == parent && names.split(' ').any(|known| known == name))

@@ -14,34 +14,34 @@ use crate::{
 };
 
 /// An iterator over the words of a command from a position on.
-pub struct Words<'a> {
+pub(crate) struct Words<'a> {
     args: Args<'a>,
     at: usize,
 }
 
 impl<'a> Words<'a> {
-    pub fn new(args: Args<'a>, at: usize) -> Words<'a> {
+    pub(crate) fn new(args: Args<'a>, at: usize) -> Words<'a> {
         Words { args, at }
     }
 
-    pub fn next(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn next(&mut self) -> Option<&'a [u8]> {
         let word = self.args.get(self.at)?;
         self.at += 1;
         Some(word)
     }
 
     /// The value that must follow an option.
-    pub fn value(&mut self) -> Result<&'a [u8], Fail> {
+    pub(crate) fn value(&mut self) -> Result<&'a [u8], Fail> {
         self.next().ok_or(Fail::SYNTAX)
     }
 }
 
-pub fn int(word: &[u8]) -> Result<i64, Fail> {
+pub(crate) fn int(word: &[u8]) -> Result<i64, Fail> {
     number::integer(word).ok_or(Fail::NOT_AN_INTEGER)
 }
 
 /// An integer of at least `min`; anything else is the error `wrong`.
-pub fn at_least(min: usize, word: &[u8], wrong: Fail) -> Result<usize, Fail> {
+pub(crate) fn at_least(min: usize, word: &[u8], wrong: Fail) -> Result<usize, Fail> {
     number::integer(word)
         .and_then(|number| usize::try_from(number).ok())
         .filter(|number| *number >= min)
@@ -49,14 +49,14 @@ pub fn at_least(min: usize, word: &[u8], wrong: Fail) -> Result<usize, Fail> {
 }
 
 /// An integer that can be negated.
-pub fn signed(word: &[u8]) -> Result<i64, Fail> {
+pub(crate) fn signed(word: &[u8]) -> Result<i64, Fail> {
     const WRONG: &str =
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
     Some(int(word)?).filter(|number| *number != i64::MIN).ok_or(Fail::text(WRONG))
 }
 
 /// The seconds that a command may block. 0 is `None`: without end.
-pub fn timeout(word: &[u8]) -> Result<Option<Duration>, Fail> {
+pub(crate) fn timeout(word: &[u8]) -> Result<Option<Duration>, Fail> {
     let seconds = number::float(word).ok_or(Fail::text("ERR timeout is not a float or out of range"))?;
     match (seconds * 1000.0).ceil() {
         ..0.0 => Err(Fail::text("ERR timeout is negative")),
@@ -69,7 +69,7 @@ pub fn timeout(word: &[u8]) -> Result<Option<Duration>, Fail> {
 }
 
 /// The milliseconds that a command may block. 0 is `None`: without end.
-pub fn timeout_millis(word: &[u8]) -> Result<Option<Duration>, Fail> {
+pub(crate) fn timeout_millis(word: &[u8]) -> Result<Option<Duration>, Fail> {
     match number::integer(word).ok_or(Fail::text("ERR timeout is not an integer or out of range"))? {
         ..0 => Err(Fail::text("ERR timeout is negative")),
         0 => Ok(None),
@@ -81,7 +81,7 @@ pub fn timeout_millis(word: &[u8]) -> Result<Option<Duration>, Fail> {
 }
 
 /// The ranks from `start` to `stop`, both included, that exist among `len`. Negative ones count from the end.
-pub fn ranks(len: usize, start: i64, stop: i64) -> Range<usize> {
+pub(crate) fn ranks(len: usize, start: i64, stop: i64) -> Range<usize> {
     let from_start = |rank: i64| if rank < 0 { rank + len as i64 } else { rank };
     let (start, stop) = (from_start(start).max(0), from_start(stop).min(len as i64 - 1));
     if start <= stop { start as usize..stop as usize + 1 } else { 0..0 }
@@ -89,7 +89,7 @@ pub fn ranks(len: usize, start: i64, stop: i64) -> Range<usize> {
 
 /// `numkeys key… end [COUNT count]` from the argument `at` on. Returns the arguments that are keys, whether the end is the second
 /// of `ends`, and the count.
-pub fn mpop(args: Args<'_>, at: usize, ends: [&str; 2]) -> Result<(Range<usize>, bool, usize), Fail> {
+pub(crate) fn mpop(args: Args<'_>, at: usize, ends: [&str; 2]) -> Result<(Range<usize>, bool, usize), Fail> {
     let keys = at + 1
         ..(at + 1).saturating_add(at_least(
             1,

@@ -2,9 +2,9 @@
 
 use super::{control::Control, scan, subcommand::other_subcommand};
 use crate::{
+    glob::PATTERN_LEN_MAX,
     node::{
         AckBarrier,
-        glob::PATTERN_LEN_MAX,
         messages::{Audience, Message, Reception},
     },
     resp::{
@@ -27,25 +27,26 @@ use crate::{
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 
 /// `PUBLISH` and `SPUBLISH`. The reply counts the subscribers on this node, as in Redis Cluster.
-pub fn publish(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn publish(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let message = message_of(control.shared, args, *control.barrier)?;
     reply.int(control.shared.node.messages.publish(message, true) as i64);
     Ok(())
 }
 
 /// The message of either command.
-pub fn message_of(shared: &Shared, args: Args<'_>, barrier: AckBarrier) -> Result<Message, Fail> {
+pub(crate) fn message_of(shared: &Shared, args: Args<'_>, barrier: AckBarrier) -> Result<Message, Fail> {
     check_channel(shared, &args[1])?;
     let audience = if is(&args[0], "SPUBLISH") { Audience::Shard } else { Audience::Cluster };
     Ok(Message { audience, channel: args[1].into(), payload: args[2].into(), barrier })
 }
 
 /// Holds a subscription back until the messages of the other nodes arrive here, and refuses it if they cannot.
-pub fn check_reception(shared: &Shared, args: Args<'_>) -> Done {
-    let is_local = |name: &[u8]| name == INVALIDATE || shared.node.is_member() && is_of_sentinel(name);
+pub(crate) fn check_reception(shared: &Shared, args: Args<'_>) -> Done {
+    let is_local = |name: &[u8]| name == INVALIDATE || shared.node.log().is_member() && is_of_sentinel(name);
     // Older versions of Lettuce subscribe to everything that a sentinel publishes.
     let is_for_failover = || {
-        shared.node.is_member() && args.from(1).iter().any(|name| is_of_sentinel(name) || name == EVERYTHING)
+        shared.node.log().is_member()
+            && args.from(1).iter().any(|name| is_of_sentinel(name) || name == EVERYTHING)
     };
     if shared.is_sentinel || args.from(1).iter().all(is_local) {
         return Ok(());
@@ -62,14 +63,14 @@ pub fn check_reception(shared: &Shared, args: Args<'_>) -> Done {
 
 /// Whether clients may publish on this channel.
 fn check_channel(shared: &Shared, channel: &[u8]) -> Done {
-    if shared.node.is_member() && is_of_sentinel(channel) {
+    if shared.node.log().is_member() && is_of_sentinel(channel) {
         // Clients connect to the address in such a message, and send their password there.
         return Err(Fail::text("ERR only the server publishes on this channel"));
     }
     Ok(())
 }
 
-pub fn listen(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn listen(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let asked = args.len() - 1;
     if control.session.subscriptions() + asked > SUBSCRIPTIONS_MAX {
         let what = format!("ERR too many subscriptions, max={SUBSCRIPTIONS_MAX}");
@@ -90,7 +91,7 @@ pub fn listen(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut
     Ok(())
 }
 
-pub fn leave(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn leave(control: &mut Control<'_>, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let word = ["unsubscribe", "punsubscribe", "sunsubscribe"][kind as usize];
     let names: Vec<Vec<u8>> = match args.len() {
         1 => control.session.names(kind).iter().cloned().collect(),
@@ -115,12 +116,12 @@ fn tell(control: &Control<'_>, kind: Kind, word: &str, name: Option<&[u8]>, repl
     reply.int(if kind == Kind::Shard { shards } else { all - shards } as i64);
 }
 
-pub fn pubsub(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn pubsub(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     describe(&control.shared.hub, args, reply)
 }
 
 /// `PUBSUB`.
-pub fn describe(hub: &Hub, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn describe(hub: &Hub, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let kind = if is(&args[1], "SHARDCHANNELS") || is(&args[1], "SHARDNUMSUB") {
         Kind::Shard
     } else {
@@ -146,7 +147,7 @@ pub fn describe(hub: &Hub, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     Ok(())
 }
 
-pub fn monitor(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn monitor(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mailbox = control.session.mailbox(control.shared);
     control.shared.hub.monitor(&mailbox);
     control.session.monitors = true;
@@ -155,7 +156,7 @@ pub fn monitor(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 /// Encodes a push message. In RESP2 only a subscriber can tell it from a reply.
-pub fn write_push(push: &Push, session: &Session, out: &mut Vec<u8>) {
+pub(crate) fn write_push(push: &Push, session: &Session, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, session.proto);
     match push {
         Push::Invalidate(_) if session.proto == Proto::Two && !session.channels.contains(INVALIDATE) => {}

@@ -6,7 +6,7 @@ use crate::resp::renames::Renames;
 const NAME_LEN_MAX: usize = 1024;
 
 /// The command that a client means by this name.
-pub fn find_as(renames: &Renames, name: &[u8]) -> Option<&'static Command> {
+pub(crate) fn find_as(renames: &Renames, name: &[u8]) -> Option<&'static Command> {
     find(renames.resolve(name)?)
 }
 

@@ -1,6 +1,6 @@
 //! Routing in a cluster of several replica sets: redirects commands on keys of other sets, with the errors of Redis Cluster.
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 
 use super::{
     control::Control,
@@ -23,7 +23,7 @@ use crate::{
 /// # Errors
 /// `MOVED` with the node that serves the keys; `CROSSSLOT`; `CLUSTERDOWN` if no node is known; `Fail::Moving` while the owner is
 /// undecided; `Fail::Throttled`.
-pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
+pub(crate) fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let session = &mut *control.session;
     let slot = match (common_slot(command, args)?, &mut session.queue) {
         (None, Some(queue)) if command.is_exec() => queue.slot,
@@ -50,14 +50,14 @@ pub fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Do
         return if is_refused { Err(Fail::Moving) } else { Ok(()) };
     };
     let Some(placement) = session.known_placement() else { return Ok(()) };
-    match node.owner(placement, slot) {
+    match node.topology().owner(placement, slot) {
         Owner::Undecided => match node.topology().refuse_detached(NOT_IN_COPY) {
             // Not CLUSTERDOWN, which clients retry.
             Err(error) => Err(Fail::Text(format!("ERR {}", error.detail()).into())),
             Ok(()) => Err(Fail::Moving),
         },
-        Owner::Other(_, set) => Err(moved(slot, node.way_to(&set.nodes).as_ref())),
-        Owner::Own if node.role() == Role::Primary || node.topology().is_detached() => Ok(()),
+        Owner::Other(_, set) => Err(moved(slot, node.topology().way_to(&set.nodes).as_ref())),
+        Owner::Own if node.log().role() == Role::Primary || node.topology().is_detached() => Ok(()),
         Owner::Own if session.reads_replica && (command.reads_keys() || command.is_exec()) => Ok(()),
         // Each member gets the messages of the others.
         Owner::Own if command.has(Flag::PubSub) => Ok(()),
@@ -77,19 +77,23 @@ fn common_slot(command: &Command, args: Args<'_>) -> Result<Option<u16>, Fail> {
 }
 
 /// Refuses a command that needs the primary. Only `MOVED` makes a client of Redis Cluster look for it.
-pub fn to_primary(shared: &Shared, command: &Command, args: Args<'_>) -> Fail {
+pub(crate) fn to_primary(shared: &Shared, command: &Command, args: Args<'_>) -> Fail {
     redirect(shared, command, args).unwrap_or(Fail::READ_ONLY)
 }
 
 /// `MOVED` to the primary, if the command has a key and this member speaks Redis Cluster.
 pub(crate) fn redirect(shared: &Shared, command: &Command, args: Args<'_>) -> Option<Fail> {
-    let is_cluster =
-        shared.settings.redis_cluster && shared.node.is_member() && !shared.node.topology().is_detached();
+    let is_cluster = shared.settings.redis_cluster
+        && shared.node.log().is_member()
+        && !shared.node.topology().is_detached();
     command.keys.of(args).first().filter(|_| is_cluster).map(|key| moved_to_primary(slot_of(key), shared))
 }
 
 fn moved_to_primary(slot: u16, shared: &Shared) -> Fail {
-    moved(slot, shared.node.upstream().map(|up| Advertised { http: up.primary, resp: up.resp }).as_ref())
+    moved(
+        slot,
+        shared.node.log().upstream().map(|up| Advertised { http: up.primary, resp: up.resp }).as_ref(),
+    )
 }
 
 fn moved(slot: u16, to: Option<&Advertised>) -> Fail {

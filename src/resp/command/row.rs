@@ -24,7 +24,7 @@ use crate::{
 
 /// A command.
 #[derive(Clone, Copy, Debug)]
-pub struct Command {
+pub(crate) struct Command {
     /// The name, in lower case.
     pub name: &'static str,
     /// The number of words, including the name. Negative: the minimum.
@@ -55,12 +55,12 @@ pub struct Command {
 }
 
 /// A command on keys, which runs in a transaction. It may be retried, and `MULTI` may queue it.
-pub type OnKeys = fn(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done;
+pub(crate) type OnKeys = fn(&mut Keys<'_, '_>, Args<'_>, &mut Reply<'_>) -> Done;
 /// A command on the connection or the server.
-pub type OnServer = fn(&mut Control<'_>, Args<'_>, &mut Reply<'_>) -> Done;
+pub(crate) type OnServer = fn(&mut Control<'_>, Args<'_>, &mut Reply<'_>) -> Done;
 
 /// A command on the server that may wait.
-pub type Waits = for<'a> fn(
+pub(crate) type Waits = for<'a> fn(
     &'a Arc<Shared>,
     &'a mut Session,
     Args<'a>,
@@ -69,7 +69,7 @@ pub type Waits = for<'a> fn(
 
 /// How a command is run.
 #[derive(Clone, Copy, Debug)]
-pub enum Run {
+pub(crate) enum Run {
     Keys(OnKeys),
     Server(OnServer),
     Transaction(TransactionCommand),
@@ -87,7 +87,7 @@ pub enum Run {
 
 /// The commands of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactionCommand {
+pub(crate) enum TransactionCommand {
     Multi,
     Exec,
     Discard,
@@ -96,13 +96,13 @@ pub enum TransactionCommand {
 
 impl Command {
     /// Whether a request may have this number of words.
-    pub fn takes(&self, words: usize) -> bool {
+    pub(crate) fn takes(&self, words: usize) -> bool {
         takes(self.arity, words)
     }
 
     /// Runs the command's function in a transaction, and updates the [`QueueRole`] if it has written.
     #[inline]
-    pub fn apply(
+    pub(crate) fn apply(
         &self,
         on_keys: OnKeys,
         keys: &mut Keys<'_, '_>,
@@ -124,25 +124,25 @@ impl Command {
     }
 
     #[inline]
-    pub fn has(&self, flag: Flag) -> bool {
+    pub(crate) fn has(&self, flag: Flag) -> bool {
         self.flag_set.has(flag)
     }
 
-    pub fn is_exec(&self) -> bool {
+    pub(crate) fn is_exec(&self) -> bool {
         matches!(self.run, Run::Transaction(TransactionCommand::Exec))
     }
 
-    pub fn reads_keys(&self) -> bool {
+    pub(crate) fn reads_keys(&self) -> bool {
         self.has(Flag::ReadOnly) || matches!(self.run, Run::Script)
     }
 
-    pub fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         self.has(Flag::Write)
     }
 }
 
 /// The right that the key of the client must have.
-pub const fn right(flags: FlagSet) -> Right {
+pub(crate) const fn right(flags: FlagSet) -> Right {
     if flags.has(Flag::NoAuth) {
         Right::Anyone
     } else if flags.has(Flag::AdminKey) {
@@ -157,11 +157,11 @@ pub const fn right(flags: FlagSet) -> Right {
 }
 
 /// Whether this number of words fits an arity.
-pub fn takes(arity: i32, words: usize) -> bool {
+pub(crate) fn takes(arity: i32, words: usize) -> bool {
     if arity < 0 { words >= arity.unsigned_abs() as usize } else { words == arity as usize }
 }
 
-pub const fn is_lookup(flags: FlagSet, keys: KeySpec) -> bool {
+pub(crate) const fn is_lookup(flags: FlagSet, keys: KeySpec) -> bool {
     flags.has(Flag::ReadOnly) && matches!(keys, KeySpec::Range(1, 1, 1))
 }
 

@@ -6,7 +6,8 @@ use super::{
     options::{Words, int},
 };
 use crate::{
-    node::{Cursor, DataType, glob},
+    glob,
+    node::{Cursor, DataType},
     resp::{
         fail::{Done, Fail},
         wire::{
@@ -22,7 +23,7 @@ const COUNT_MAX: i64 = 100_000;
 const PAGE: usize = 1000;
 
 /// The arguments of `SCAN`, and of the scans of collections.
-pub struct Options<'a> {
+pub(super) struct Options<'a> {
     pub pattern: &'a [u8],
     pub count: usize,
     type_name: Option<&'a [u8]>,
@@ -30,13 +31,13 @@ pub struct Options<'a> {
     pub only_names: bool,
 }
 
-pub fn cursor(word: &[u8]) -> Result<u64, Fail> {
+pub(super) fn cursor(word: &[u8]) -> Result<u64, Fail> {
     std::str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Fail::text("ERR invalid cursor"))
 }
 
 impl<'a> Options<'a> {
     /// `of`: the type of the collection; `None` for the keys.
-    pub fn parse(args: Args<'a>, of: Option<DataType>) -> Result<Options<'a>, Fail> {
+    pub(super) fn parse(args: Args<'a>, of: Option<DataType>) -> Result<Options<'a>, Fail> {
         let mut options = Options { pattern: b"*", count: 10, type_name: None, only_names: false };
         let mut words = Words::new(args, 2 + usize::from(of.is_some()));
         while let Some(word) = words.next() {
@@ -63,7 +64,7 @@ impl<'a> Options<'a> {
 }
 
 /// A complete scan returns each key at least once if the key exists from its start to its end.
-pub fn scan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn scan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let cursor = Cursor(cursor(&args[1])?);
     let Options { pattern, count, type_name: wanted, .. } = Options::parse(args, None)?;
     let mut found = OwnedArgs::default();
@@ -78,7 +79,7 @@ pub fn scan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
     Ok(())
 }
 
-pub fn keys(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn keys(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (pattern, mut found, mut cursor) = (checked(&args[1])?, OwnedArgs::default(), Some(Cursor::START));
     while let Some(from) = cursor {
         cursor = page(keys, from, pattern, PAGE, |name, _| found.push(name));
@@ -119,7 +120,7 @@ fn write_names(keys: &Keys<'_, '_>, names: &OwnedArgs, reply: &mut Reply<'_>) {
 }
 
 /// Checks the length of a pattern.
-pub fn checked(pattern: &[u8]) -> Result<&[u8], Fail> {
+pub(super) fn checked(pattern: &[u8]) -> Result<&[u8], Fail> {
     if pattern.len() > glob::PATTERN_LEN_MAX {
         let what =
             format!("ERR the pattern is too long, len={} max={}", pattern.len(), glob::PATTERN_LEN_MAX);
@@ -128,7 +129,7 @@ pub fn checked(pattern: &[u8]) -> Result<&[u8], Fail> {
     Ok(pattern)
 }
 
-pub fn randomkey(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn randomkey(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let name = match keys.is_shared() {
         true => keys.tx.any_key(keys.namespace, keys.random()),
         false => keys
@@ -141,7 +142,7 @@ pub fn randomkey(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-pub fn dbsize(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn dbsize(keys: &mut Keys<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let count = if keys.is_shared() {
         keys.tx.count(keys.namespace)
     } else {

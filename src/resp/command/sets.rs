@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "sadd" -3 ONE_KEY => Insert, "set" "1.0.0" [Write DenyOom Fast] Run::Keys(sadd), "Adds members.";
     "scard" 2 ONE_KEY => Inspect, "set" "1.0.0" [ReadOnly Fast] Run::Keys(scard), "Counts the members.";
     "sdiff" -2 KeySpec::Range(1, -1, 1) => Read, "set" "1.0.0" [ReadOnly] Run::Keys(|k, a, r| combine(k, a, r, difference)), "Returns the members that only the first set has.";

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, ops::Range};
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 
 use super::{
     key_spec::KeySpec,
@@ -11,7 +11,8 @@ use super::{
     row::{Command, Run, commands},
 };
 use crate::{
-    node::{Collection, DataType, error::Error},
+    error::Error,
+    node::{Collection, DataType},
     resp::{
         fail::{Done, Fail},
         wire::{
@@ -22,7 +23,7 @@ use crate::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "sort" -2 KeySpec::Sort => Read Replace, "generic" "1.0.0" [Write DenyOom] Run::Keys(sort), "Returns or stores the sorted elements of a list, a set or a sorted set.";
     "sort_ro" -2 KeySpec::Sort => Read, "generic" "7.0.0" [ReadOnly] Run::Keys(sort_ro), "Returns the sorted elements of a list, a set or a sorted set.";
 };

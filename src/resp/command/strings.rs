@@ -24,12 +24,12 @@ use crate::{
 /// `MGET` collects the entries of up to this many keys before it replies. More would take too much memory beside the reply.
 const COLLECTED_MAX: usize = 16 << 10;
 
-pub fn get(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn get(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let entry = keys.entry_only(&args[1])?;
     reply_string(keys, entry, reply)
 }
 
-pub fn mget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn mget(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let names = args.from(1);
     if !keys.is_shared() && names.len() <= COLLECTED_MAX {
         let entries = keys.strings_only(names)?;
@@ -164,7 +164,7 @@ impl<'a> SetOptions<'a> {
     }
 }
 
-pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let options = SetOptions::parse(args, 3)?;
     let (key, value) = (&args[1], &args[2]);
     let mut deadline = match options.expiry {
@@ -204,16 +204,16 @@ pub fn set(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Do
     Ok(())
 }
 
-pub fn setnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn setnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(keys.set_only(&args[1], &args[2], None, Condition::Absent)?.into());
     Ok(())
 }
 
-pub fn setex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn setex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     set_with("setex", Unit::Seconds, keys, args, reply)
 }
 
-pub fn psetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn psetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     set_with("psetex", Unit::Millis, keys, args, reply)
 }
 
@@ -224,21 +224,21 @@ fn set_with(name: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, rep
     Ok(())
 }
 
-pub fn getset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn getset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let old = keys.get(&args[1])?;
     keys.set(&args[1], &args[2], None);
     reply.bulk_or_nil(old.as_deref());
     Ok(())
 }
 
-pub fn getdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn getdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let old = keys.get(&args[1])?;
     keys.delete(&args[1]);
     reply.bulk_or_nil(old.as_deref());
     Ok(())
 }
 
-pub fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut words = Words::new(args, 2);
     // `None` keeps the deadline, `Some(None)` removes it.
     let mut change: Option<Option<(Unit, &[u8])>> = None;
@@ -276,13 +276,13 @@ pub fn getex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     reply_string(keys, Some(entry), reply)
 }
 
-pub fn mset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn mset(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     set_pairs("mset", keys, args)?;
     reply.ok();
     Ok(())
 }
 
-pub fn msetnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn msetnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len().is_multiple_of(2) {
         return Err(Fail::arity("msetnx"));
     }
@@ -295,7 +295,7 @@ pub fn msetnx(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 /// `MSET` with the options of `SET`, for all keys or none.
-pub fn msetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn msetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let count = number::integer(&args[1]).and_then(|count| i32::try_from(count).ok());
     let count = count.filter(|count| *count > 0).ok_or(Fail::text("ERR invalid numkeys value"))?;
     let end = 2 + 2 * count as usize;
@@ -336,20 +336,20 @@ fn set_pairs(name: &str, keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
     Ok(())
 }
 
-pub fn incr(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn incr(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     add(keys, &args[1], 1, reply)
 }
 
-pub fn decr(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn decr(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     add(keys, &args[1], -1, reply)
 }
 
-pub fn incrby(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn incrby(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let by = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     add(keys, &args[1], by, reply)
 }
 
-pub fn decrby(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn decrby(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let by = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let by = by.checked_neg().ok_or(Fail::text("ERR decrement would overflow"))?;
     add(keys, &args[1], by, reply)
@@ -360,7 +360,7 @@ fn add(keys: &mut Keys<'_, '_>, key: &[u8], by: i64, reply: &mut Reply<'_>) -> D
     Ok(())
 }
 
-pub fn incrbyfloat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn incrbyfloat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let before = keys.get(&args[1])?;
     let before = before.as_deref().unwrap_or(b"0");
     let sum = number::add_floats(before, &args[2]).ok_or(Fail::NOT_A_FLOAT)?;
@@ -370,19 +370,19 @@ pub fn incrbyfloat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_
     Ok(())
 }
 
-pub fn append(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn append(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let len = keys.len(&args[1])?.unwrap_or(0);
     keys.patch("append", &args[1], &[(len, &args[2])])?;
     reply.int((len + args[2].len()) as i64);
     Ok(())
 }
 
-pub fn strlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn strlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(keys.len(&args[1])?.unwrap_or(0) as i64);
     Ok(())
 }
 
-pub fn getrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn getrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let start = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let end = number::integer(&args[3]).ok_or(Fail::NOT_AN_INTEGER)?;
     let value = keys.string(&args[1])?.unwrap_or_default();
@@ -396,7 +396,7 @@ fn range(len: usize, start: i64, end: i64) -> Range<usize> {
     start as usize..end as usize
 }
 
-pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let offset = number::integer(&args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| Fail::text("ERR offset is out of range"))?;
     let (key, part) = (&args[1], &args[3]);
@@ -410,13 +410,13 @@ pub fn setrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 /// Deletes a key if it has this value, as Valkey does.
-pub fn delifeq(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn delifeq(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let equal = keys.equals(&args[1], &args[2])?;
     reply.int((equal && keys.delete(&args[1])).into());
     Ok(())
 }
 
-pub fn delex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn delex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let holds = match (args.len(), keys.peek(&args[1])) {
         (2, _) | (4, None) => true,
         (4, Some(entry)) if entry.data_type().is_some() => {
@@ -433,7 +433,7 @@ pub fn delex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     Ok(())
 }
 
-pub fn digest(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn digest(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.bulk_or_nil(digest_of(keys, &args[1])?.as_ref().map(String::as_bytes));
     Ok(())
 }

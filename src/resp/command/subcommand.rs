@@ -14,7 +14,7 @@ use crate::{
 
 /// A subcommand. It has the flags of its command.
 #[derive(Clone, Copy, Debug)]
-pub struct Subcommand {
+pub(crate) struct Subcommand {
     /// In upper case.
     pub name: &'static str,
     /// As that of a command, with both names.
@@ -43,11 +43,11 @@ impl Subcommand {
 }
 
 /// Every command with subcommands has this one too.
-pub const HELP: Subcommand = row("HELP", 2, "", "Print this help.");
+pub(crate) const HELP: Subcommand = row("HELP", 2, "", "Print this help.");
 
 /// All other subcommands, by their commands.
 #[rustfmt::skip]
-pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
+pub(crate) static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
     ("ACL", &[
         row("CAT", -2, "[<category>]", "Lists the categories, or the commands of one."),
         row("DELUSER", -3, "<user> [<user> ...]", "Deletes users, and closes their connections.").needs(Right::Admin),
@@ -200,18 +200,18 @@ pub static SUBCOMMANDS: &[(&str, &[Subcommand])] = &[
 ];
 
 /// The subcommands of a command, without [`HELP`]. Case does not matter.
-pub fn subcommands_of(command: &str) -> &'static [Subcommand] {
+pub(crate) fn subcommands_of(command: &str) -> &'static [Subcommand] {
     SUBCOMMANDS.iter().find(|(name, _)| name.eq_ignore_ascii_case(command)).map_or(&[], |(_, rows)| rows)
 }
 
 /// The subcommand with this name.
-pub fn find_subcommand(command: &str, word: &[u8]) -> Option<&'static Subcommand> {
+pub(crate) fn find_subcommand(command: &str, word: &[u8]) -> Option<&'static Subcommand> {
     let rows = subcommands_of(command);
     rows.iter().chain(rows.first().map(|_| &HELP)).find(|row| is(word, row.name))
 }
 
 /// `command`, or `command|subcommand`, in lower case.
-pub fn full_name(command: &str, subcommand: Option<&Subcommand>) -> String {
+pub(crate) fn full_name(command: &str, subcommand: Option<&Subcommand>) -> String {
     subcommand
         .map_or_else(|| command.to_owned(), |row| format!("{command}|{}", row.name))
         .to_ascii_lowercase()
@@ -219,7 +219,7 @@ pub fn full_name(command: &str, subcommand: Option<&Subcommand>) -> String {
 
 /// Handles the subcommands that a command has not run itself. Answers `HELP`. Any other one is an error: the number of its
 /// arguments is wrong, or the subcommand is unknown.
-pub fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let word = &args[1];
     let known = subcommands_of(command);
     if is(word, "HELP") && args.len() == 2 {
@@ -239,7 +239,7 @@ pub fn other_subcommand(command: &str, args: Args<'_>, reply: &mut Reply<'_>) ->
 }
 
 /// The error for the options of a known subcommand.
-pub fn wrong_syntax(command: &str, args: Args<'_>) -> Fail {
+pub(crate) fn wrong_syntax(command: &str, args: Args<'_>) -> Fail {
     let word = quoted(&args[1]);
     Fail::Text(
         format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try {command} HELP.")

@@ -17,7 +17,7 @@ use super::{
 use crate::resp::{events::hub::Kind, long_values::ValuesAt};
 
 /// All commands, sorted by name.
-pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
+pub(crate) static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
     let groups = [
         COMMANDS,
         bits::COMMANDS,
@@ -41,7 +41,7 @@ pub static TABLE: LazyLock<Vec<Command>> = LazyLock::new(|| {
 });
 
 /// The command with this name. Case does not matter.
-pub fn find(name: &[u8]) -> Option<&'static Command> {
+pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     const NAME_LEN_MAX: usize = 24;
     let mut lower = [0; NAME_LEN_MAX];
     let lower = lower.get_mut(..name.len())?;

@@ -33,7 +33,7 @@ const PIECE_LEN: usize = 64 << 10;
 
 /// When [`Backlog::send`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Until {
+pub(super) enum Until {
     /// All replies are sent.
     Sent,
     /// All replies are sent, or requests have arrived that should run first.
@@ -55,7 +55,7 @@ impl SlowReader for Client {
 }
 
 #[derive(Debug)]
-pub struct Backlog {
+pub(super) struct Backlog {
     shared: Arc<Shared>,
     client: Arc<Client>,
     replies: VecDeque<Vec<u8>>,
@@ -71,7 +71,7 @@ pub struct Backlog {
 }
 
 /// Sends `bytes` from `sent` on, as far as the stream takes them.
-pub fn poll_send(
+pub(super) fn poll_send(
     stream: &mut Stream,
     bytes: &[u8],
     sent: &mut usize,
@@ -88,7 +88,7 @@ pub fn poll_send(
 
 impl Backlog {
     /// Begins with replies of which `sent` bytes are sent.
-    pub fn new(shared: Arc<Shared>, client: Arc<Client>, first: Vec<u8>, sent: usize) -> Backlog {
+    pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>, first: Vec<u8>, sent: usize) -> Backlog {
         let (requests, request_bytes, has_ended, is_stuck, was_stuck) = Default::default();
         let (reply_bytes, replies) = (first.len(), [first].into());
         Backlog {
@@ -105,12 +105,12 @@ impl Backlog {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.replies.is_empty() && self.requests.is_empty()
     }
 
     /// Moves replies to the end of the backlog.
-    pub fn add(&mut self, replies: &mut Vec<u8>) {
+    pub(super) fn add(&mut self, replies: &mut Vec<u8>) {
         if !replies.is_empty() {
             self.reply_bytes += replies.len();
             self.replies.push_back(std::mem::take(replies));
@@ -120,7 +120,7 @@ impl Backlog {
     }
 
     /// Moves the oldest requests to `pending`. Returns their length; `None` if there are none.
-    pub fn take_requests(&mut self, pending: &mut Vec<u8>) -> Option<usize> {
+    pub(super) fn take_requests(&mut self, pending: &mut Vec<u8>) -> Option<usize> {
         let piece = self.requests.pop_front()?;
         self.request_bytes -= piece.len();
         pending.extend_from_slice(&piece);
@@ -131,7 +131,12 @@ impl Backlog {
     ///
     /// # Errors
     /// `TimedOut` if no byte moves for the stall deadline; other kinds if the connection is lost.
-    pub async fn send(&mut self, stream: &mut Stream, until: Until, may_receive: bool) -> io::Result<()> {
+    pub(super) async fn send(
+        &mut self,
+        stream: &mut Stream,
+        until: Until,
+        may_receive: bool,
+    ) -> io::Result<()> {
         self.count();
         while !self.replies.is_empty() {
             if until == Until::SentOrAhead

@@ -31,7 +31,7 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub struct Blocked {
+pub(super) struct Blocked {
     waiter: Waiter,
     deadline: Option<Instant>,
     is_polled: bool,
@@ -54,12 +54,12 @@ impl Drop for Turn {
 }
 
 fn standing(shared: &Shared) -> (Role, Lsn) {
-    (shared.node.role(), shared.node.placement_lsn())
+    (shared.node.log().role(), shared.node.topology().placement_lsn())
 }
 
 impl Blocked {
     /// Joins the queues of the command's keys. The command must run once more: an element may have come meanwhile.
-    pub fn new(shared: &Shared, session: &Session, args: Args<'_>, block: &Block) -> Blocked {
+    pub(super) fn new(shared: &Shared, session: &Session, args: Args<'_>, block: &Block) -> Blocked {
         let (client, namespace) = (session.client.clone(), session.namespace);
         client.about().blocking = Blocking::Waiting;
         let keys = args.range(block.keys.start, block.keys.end).iter().map(|bytes| Key { namespace, bytes });
@@ -81,7 +81,7 @@ impl Blocked {
     }
 
     /// Resolves when the command is to run again.
-    pub async fn woken(&mut self, shared: &Shared) -> Blocking {
+    pub(super) async fn woken(&mut self, shared: &Shared) -> Blocking {
         // Another client may have taken the element that this one was woken for.
         self.turn.0.notify_waiters();
         loop {

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use crate::{net::stream::Stream, node::group_commit::HELD_LEN_MAX};
 
 /// A buffer that has grown beyond this leaves the pool.
-pub const KEPT_LEN_MAX: usize = 64 << 10;
+pub(super) const KEPT_LEN_MAX: usize = 64 << 10;
 /// Buffers that a thread keeps: 8 MiB at most.
 const KEPT_MAX: usize = 128;
 /// A thread also keeps one buffer of up to this capacity, for long replies.
@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// Replaces a buffer without memory with one from the pool, if there is one.
-pub fn lend(buffer: &mut Vec<u8>) {
+pub(super) fn lend(buffer: &mut Vec<u8>) {
     if buffer.capacity() == 0
         && let Some(kept) = KEPT.with_borrow_mut(Vec::pop)
     {
@@ -38,7 +38,7 @@ pub fn lend(buffer: &mut Vec<u8>) {
 }
 
 /// As [`lend`], but prefers the long buffer.
-pub fn lend_for_replies(buffer: &mut Vec<u8>) {
+pub(super) fn lend_for_replies(buffer: &mut Vec<u8>) {
     if buffer.capacity() == 0 {
         *buffer = LONG.take();
     }
@@ -46,7 +46,7 @@ pub fn lend_for_replies(buffer: &mut Vec<u8>) {
 }
 
 /// Moves short replies out of the long buffer, so that other connections can use it while these wait.
-pub fn release_long(replies: &mut Vec<u8>) {
+pub(super) fn release_long(replies: &mut Vec<u8>) {
     if replies.capacity() > KEPT_LEN_MAX && replies.len() <= HELD_LEN_MAX {
         let mut long = std::mem::take(replies);
         lend(replies);
@@ -56,7 +56,7 @@ pub fn release_long(replies: &mut Vec<u8>) {
 }
 
 /// Returns a buffer to the pool, and discards its bytes.
-pub fn take_back(buffer: &mut Vec<u8>) {
+pub(super) fn take_back(buffer: &mut Vec<u8>) {
     let mut buffer = std::mem::take(buffer);
     buffer.clear();
     KEPT.with_borrow_mut(|kept| {
@@ -71,7 +71,7 @@ pub fn take_back(buffer: &mut Vec<u8>) {
 /// Bytes per read, into a buffer that the connections of a thread share.
 const READ_LEN: usize = 64 << 10;
 /// An argument that lacks this many bytes is worth [`read_long`].
-pub const DIRECT_MIN: usize = 16 << 10;
+pub(super) const DIRECT_MIN: usize = 16 << 10;
 
 thread_local! {
     static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_LEN]);
@@ -79,7 +79,7 @@ thread_local! {
 
 /// Reads into the thread's shared buffer and passes the bytes to `keep`, so an idle connection holds no buffer. The cooperative
 /// budget of tokio lets other connections run in between.
-pub fn poll_read(
+pub(super) fn poll_read(
     stream: &mut Stream,
     cx: &mut Context<'_>,
     keep: impl FnOnce(&[u8]),
@@ -96,7 +96,11 @@ pub fn poll_read(
 
 /// Reads a long request straight into its buffer: the `missing` bytes of an argument, and a little of what follows. The request's
 /// share of the budget covers them.
-pub async fn read_long(stream: &mut Stream, pending: &mut Vec<u8>, missing: usize) -> io::Result<usize> {
+pub(super) async fn read_long(
+    stream: &mut Stream,
+    pending: &mut Vec<u8>,
+    missing: usize,
+) -> io::Result<usize> {
     // Memory grows with the bytes that have arrived, not with those that are only announced.
     let len = missing.min(32 * pending.len()) + DIRECT_MIN;
     pending.reserve(len);

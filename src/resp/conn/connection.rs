@@ -22,7 +22,7 @@ use std::{
 
 use tokio::time::Instant;
 
-pub use self::refusals::{refuse_broken, turn_away};
+pub(super) use self::refusals::{refuse_broken, turn_away};
 use self::{batch::Pause, receive::Event};
 use super::{
     backlog::{Backlog, Until},
@@ -68,7 +68,7 @@ impl From<io::Error> for End {
 
 /// How a client has reached this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Via {
+pub(super) enum Via {
     RedisPort,
     PrimaryPort,
     /// The primary port of the member with this id.
@@ -108,7 +108,7 @@ struct Connection {
 }
 
 /// Serves a client until either side closes the connection, or the server stops. The client must have registered this task.
-pub async fn run(
+pub(super) async fn run(
     stream: Stream,
     shared: Arc<Shared>,
     client: Arc<Client>,
@@ -116,9 +116,9 @@ pub async fn run(
     via: Via,
     early: Option<Box<EarlyState>>,
 ) {
-    let is_primary = !shared.is_sentinel && shared.node.replication().leader_lease().is_running();
+    let is_primary = !shared.is_sentinel && shared.node.log().replication().leader_lease().is_running();
     client.expects_primary.store(is_primary, Ordering::Relaxed);
-    let arg_len_max = shared.node.settings().max_value_bytes + ARG_SLACK;
+    let arg_len_max = shared.node.storage().settings().max_value_bytes + ARG_SLACK;
     let mut connection = Connection {
         stream,
         via,

@@ -16,7 +16,7 @@ use crate::{
 const PIECE_LEN: usize = 256 << 10;
 
 /// The reply to `SYNC` in pieces. After an error it lacks its end, which the client notices.
-pub fn pieces(node: Arc<Node>) -> Receiver<Vec<u8>> {
+pub(super) fn pieces(node: Arc<Node>) -> Receiver<Vec<u8>> {
     let (sender, receiver) = channel(2);
     tokio::task::spawn_blocking(move || {
         if let Err(error) = write(&node, BufWriter::with_capacity(PIECE_LEN, Pieces(sender))) {

@@ -28,11 +28,11 @@ use crate::{
     },
 };
 
-pub const LOADING: Fail = Fail::text("LOADING Emberkeep is loading the dataset in memory");
+pub(super) const LOADING: Fail = Fail::text("LOADING Emberkeep is loading the dataset in memory");
 
 /// The role, mode and port that the server reports before it has its data.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
+pub(super) struct Facts {
     pub role: Role,
     pub is_cluster: bool,
     pub port: u16,
@@ -40,7 +40,7 @@ pub struct Facts {
 
 /// The next step of a connection after a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub(super) enum Next {
     Read,
     /// The request runs when the data is loaded.
     Wait,
@@ -49,21 +49,21 @@ pub enum Next {
 
 /// The state that a client has set during the load.
 #[derive(Debug, Default)]
-pub struct Handshake(About);
+pub(super) struct Handshake(About);
 
 impl Handshake {
-    pub fn proto(&self) -> Proto {
+    pub(super) fn proto(&self) -> Proto {
         if self.0.is_resp3 { Proto::Three } else { Proto::Two }
     }
 
     /// Gives a new session this state. The permission for the database is checked at each command on it.
-    pub fn apply(self, session: &mut Session) {
+    pub(super) fn apply(self, session: &mut Session) {
         (session.proto, session.namespace, session.reads_replica) =
             (self.proto(), self.0.database, self.0.reads_replica);
         *session.client.about() = self.0;
     }
 
-    pub fn answer(
+    pub(super) fn answer(
         &mut self,
         facts: Facts,
         command: &Command,

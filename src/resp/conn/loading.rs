@@ -19,7 +19,6 @@ use super::{
     serve::WANTS_TLS,
 };
 use crate::{
-    config::RespSettings,
     net::{
         discard::finish,
         listeners::Listeners,
@@ -33,6 +32,7 @@ use crate::{
         renames::Renames,
         wire::{reply::Reply, request::Parser},
     },
+    settings::RespSettings,
     sync::Mutex,
 };
 
@@ -53,11 +53,11 @@ pub(crate) struct LoadState {
 }
 
 impl LoadState {
-    pub fn new(role: Role, is_cluster: bool, primary_port: Option<u16>) -> Arc<LoadState> {
+    pub(crate) fn new(role: Role, is_cluster: bool, primary_port: Option<u16>) -> Arc<LoadState> {
         Arc::new(LoadState { role: Mutex::new(role), is_cluster, primary_port, clients: Mutex::default() })
     }
 
-    pub fn set_role(&self, role: Role) {
+    pub(crate) fn set_role(&self, role: Role) {
         *self.role.lock() = role;
     }
 
@@ -67,7 +67,7 @@ impl LoadState {
     }
 
     /// The connections that were open when the port stopped.
-    pub fn take_clients(&self) -> Vec<EarlyClient> {
+    pub(crate) fn take_clients(&self) -> Vec<EarlyClient> {
         std::mem::take(&mut self.clients.lock())
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 
 /// Replies that have not been sent.
 #[derive(Debug, Default)]
-pub struct Outbox {
+pub(super) struct Outbox {
     /// In their wire format.
     pub replies: Vec<u8>,
     /// The writes that they depend on.
@@ -27,11 +27,16 @@ pub struct Outbox {
 
 impl Outbox {
     /// Waits until the replies may leave. Returns false if they never may: an error for the client has then replaced them.
-    pub async fn release(&mut self, shared: &Shared, group_commit: &GroupCommit, proto: Proto) -> bool {
+    pub(super) async fn release(
+        &mut self,
+        shared: &Shared,
+        group_commit: &GroupCommit,
+        proto: Proto,
+    ) -> bool {
         let barrier = std::mem::take(&mut self.barrier);
         if self.replies.is_empty() {
             // Requests the commit without waiting for it: there are no replies.
-            shared.node.request(barrier);
+            shared.node.log().request(barrier);
             return true;
         }
         let began = shared.latency.is_on().then(|| shared.node.uptime());

@@ -18,7 +18,7 @@ thread_local! {
 
 /// Prefetches the entries for the first requests in `pending`, of which the first one is complete. Returns the number of these
 /// requests, at least 1.
-pub fn fetch(node: &Node, namespace: u16, pending: &[u8]) -> usize {
+pub(super) fn fetch(node: &Node, namespace: u16, pending: &[u8]) -> usize {
     let mut keys = [&[][..]; AHEAD];
     let (mut seen, mut at) = (0, 0);
     LOOKAHEAD_PARSER.with_borrow_mut(|parser| {

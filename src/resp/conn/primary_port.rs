@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use emberkeep_client::{Address, PeerKey};
+use emberkeep_client::internal::{Address, PeerKey};
 use futures_util::FutureExt;
 use tokio::{
     sync::Semaphore,
@@ -67,12 +67,16 @@ struct Failure {
 }
 
 impl PrimaryPort {
-    pub fn new(shared: Arc<Shared>, key: Option<PeerKey>) -> PrimaryPort {
+    pub(super) fn new(shared: Arc<Shared>, key: Option<PeerKey>) -> PrimaryPort {
         PrimaryPort { shared, key, opening: Semaphore::new(OPENING_MAX) }
     }
 
     /// Returns the stream if this node is the primary. Otherwise relays the client until its connection ends.
-    pub async fn relay_unless_primary(&self, mut stream: Stream, client: &Arc<Client>) -> Option<Stream> {
+    pub(super) async fn relay_unless_primary(
+        &self,
+        mut stream: Stream,
+        client: &Arc<Client>,
+    ) -> Option<Stream> {
         let stall_deadline = self.shared.settings.stall_deadline;
         // Only the primary knows whether a silent client is idle, blocked or subscribed.
         client.set_idle(false);
@@ -139,7 +143,7 @@ impl PrimaryPort {
 
     async fn try_route(&self, stream: &Stream, client: &Client) -> Result<Route, Failure> {
         let (node, no_primary) = (&self.shared.node, || Failure { reply: NO_PRIMARY, cause: None });
-        if node.role() == Role::Primary {
+        if node.log().role() == Role::Primary {
             return Ok(Route::Here);
         }
         if let Some(why) = why_cut_off(node) {
@@ -149,13 +153,16 @@ impl PrimaryPort {
             primary_of(node).zip(node.engine().data_set().ok()).ok_or_else(no_primary)?;
         let failed = |reply, why: &str| Failure { reply, cause: Some(format!("{primary}: {why}")) };
         // A plain replica learns of no election, so it would keep its clients on a frozen primary.
-        if !node.is_member() && node.replication().follows_a_set() {
+        if !node.log().is_member() && node.log().replication().follows_a_set() {
             return Err(failed(NO_MEMBER, "only the members of its replica set can relay clients"));
         }
         if matches!(stream, Stream::Tls(_)) && !primary.is_encrypted() {
             return Err(failed(UNENCRYPTED, "the clients use TLS, and the primary does not"));
         }
-        let origin = Origin { client: client.peer, member: node.is_member().then(|| node.replica_set().own) };
+        let origin = Origin {
+            client: client.peer,
+            member: node.log().is_member().then(|| node.log().replica_set().own),
+        };
         let open = async {
             let _turn = self.opening.acquire().await;
             Tunnel::open(&primary, self.key.clone(), &show_id(data_set.id), origin).await
@@ -174,17 +181,17 @@ impl PrimaryPort {
 
 /// The node that this one follows, while the two are in touch.
 fn primary_of(node: &Node) -> Option<Address> {
-    let upstream = node.upstream().filter(|_| why_cut_off(node).is_none())?;
+    let upstream = node.log().upstream().filter(|_| why_cut_off(node).is_none())?;
     matches!(upstream.link, Link::Following | Link::Copying(..)).then_some(upstream.primary)
 }
 
 /// Why this node follows no primary until an operator acts.
 fn why_cut_off(node: &Node) -> Option<String> {
-    match node.upstream().map(|upstream| upstream.link) {
-        _ if node.was_removed() => Some("this node was removed from its replica set".to_owned()),
+    match node.log().upstream().map(|upstream| upstream.link) {
+        _ if node.log().was_removed() => Some("this node was removed from its replica set".to_owned()),
         _ if node.topology().is_detached() => Some("this node is a detached copy".to_owned()),
         // A member repeats a refused copy by itself.
-        Some(Link::Refused(why) | Link::OtherData(why)) if !node.is_member() => Some(why),
+        Some(Link::Refused(why) | Link::OtherData(why)) if !node.log().is_member() => Some(why),
         _ => None,
     }
 }
@@ -202,7 +209,7 @@ async fn until_lost(shared: Arc<Shared>, primary: Address) {
     until(node, || {
         let current = primary_of(node);
         missing_since = current.is_none().then(|| missing_since.unwrap_or_else(Instant::now));
-        node.role() == Role::Primary
+        node.log().role() == Role::Primary
             || current.is_some_and(|current| current != primary)
             || missing_since.is_some_and(|since| since.elapsed() >= shared.config.timing.election)
     })
@@ -217,11 +224,11 @@ pub(super) async fn until_unservable(shared: Arc<Shared>, member: Option<u64>) {
         let alive_at = node.log().set_view().alive_at.get(&id).map_or(opened, |at| opened.max(*at));
         alive_at.elapsed() > 2 * shared.config.timing.election
     };
-    until(node, || node.role() != Role::Primary || member.is_some_and(is_down)).await;
+    until(node, || node.log().role() != Role::Primary || member.is_some_and(is_down)).await;
 }
 
 async fn until(node: &Node, mut holds: impl FnMut() -> bool) {
-    let mut failovers = node.replication().failovers.subscribe();
+    let mut failovers = node.log().replication().failovers.subscribe();
     while !holds() {
         timeout(LOOK_EVERY, failovers.changed()).await.ok();
     }

@@ -47,7 +47,7 @@ const SHORT_WORDS_MAX: usize = 4;
 
 /// What the connection does next.
 #[derive(Debug)]
-pub enum Next {
+pub(super) enum Next {
     /// The next command.
     Go,
     /// This command runs again when the cause of the failure has ended.
@@ -58,26 +58,26 @@ pub enum Next {
 
 /// Runs the requests of one connection.
 #[derive(Debug, Default)]
-pub struct Runner {
+pub(super) struct Runner {
     /// Most clients repeat their last command, so it is not looked up again.
     last: Option<&'static Command>,
 }
 
 impl Runner {
     /// The name of the last command.
-    pub fn last_command(&self) -> &'static str {
+    pub(super) fn last_command(&self) -> &'static str {
         self.last.map_or("NULL", |command| command.name)
     }
 
     /// Counts an error reply to the last command.
-    pub fn count_error(&self, shared: &Shared) {
+    pub(super) fn count_error(&self, shared: &Shared) {
         if let Some(command) = self.last {
             shared.counters.by_command.add_error(command.number);
         }
     }
 
     /// Runs a request of at least one word, and adds the reply to the outbox.
-    pub fn run(
+    pub(super) fn run(
         &mut self,
         shared: &Shared,
         session: &mut Session,
@@ -154,7 +154,7 @@ fn run(control: &mut Control<'_>, command: &'static Command, args: Args<'_>, rep
         && !command.has(Flag::Admin)
     {
         shared.hub.show(&Visible::of(args).line(
-            shared.node.now(),
+            shared.node.storage().now(),
             control.session.namespace,
             control.session.client.peer,
         ));
@@ -257,7 +257,7 @@ fn check(control: &mut Control<'_>, command: &Command, args: Args<'_>) -> Done {
     if command.has(Flag::Subscribes) {
         pubsub::check_reception(control.shared, args)?;
     }
-    if control.shared.node.role() == Role::Primary || control.shared.is_sentinel {
+    if control.shared.node.log().role() == Role::Primary || control.shared.is_sentinel {
         Ok(())
     } else if has_bypassed_sentinel(control.session, command) {
         // Not an error reply, after which redis-py without Sentinel would leak the connection.
@@ -324,7 +324,7 @@ fn may_write(session: &Session, command: &Command) -> bool {
 fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) -> Done {
     let (shared, session) = (control.shared, &*control.session);
     let serves_data = || command.reads_keys() || command.has(Flag::ServesData) || command.has(Flag::PubSub);
-    if shared.node.was_removed() && serves_data() {
+    if shared.node.log().was_removed() && serves_data() {
         return Err(routing::redirect(shared, command, args)
             .unwrap_or_else(|| Fail::Text(format!("LOADING {REMOVED}").into())));
     }
@@ -353,7 +353,7 @@ fn check_on_replica(control: &Control<'_>, command: &Command, args: Args<'_>) ->
     if command.reads_keys() && is_cut_off() {
         return Err(routing::to_primary(shared, command, args));
     }
-    if command.reads_keys() && shared.node.is_incomplete() {
+    if command.reads_keys() && shared.node.log().is_incomplete() {
         return Err(COPYING);
     }
     Ok(())
@@ -405,7 +405,13 @@ fn time(
     for (log, bytes) in shared.large_logs.iter().zip([args.bytes(), reply_len]) {
         if log.is_large(bytes) {
             let (peer, name) = (session.client.peer.to_string(), session.client.about().name.clone());
-            log.add_measured(shared.node.now().0 / 1000, bytes as u64, Visible::of(args).words(), peer, name);
+            log.add_measured(
+                shared.node.storage().now().0 / 1000,
+                bytes as u64,
+                Visible::of(args).words(),
+                peer,
+                name,
+            );
         }
     }
     let is_timed_alone = shared.latency.is_on() || slow_log.times_each();
@@ -420,7 +426,7 @@ fn time(
     shared.counters.by_command.add(&mut session.tally, took);
     if shared.latency.is_on() {
         let event = if command.has(Flag::Fast) { "fast-command" } else { "command" };
-        shared.latency.note(event, took, shared.node.now());
+        shared.latency.note(event, took, shared.node.storage().now());
     }
     log_if_slow(control, command, args, took);
 }
@@ -430,7 +436,7 @@ fn log_if_slow(control: &Control<'_>, command: &'static Command, args: Args<'_>,
     let slow_log = &shared.node.traffic().slow_log;
     if slow_log.is_slow(took) && !command.has(Flag::SkipSlowlog) {
         let name = session.client.about().name.clone();
-        let at_secs = shared.node.now().0 / 1000;
+        let at_secs = shared.node.storage().now().0 / 1000;
         slow_log.log(at_secs, took, command.name, session.client.peer, &name);
         slow_log.add(at_secs, took, Visible::of(args).words(), session.client.peer.to_string(), name);
     }

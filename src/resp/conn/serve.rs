@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::{PeerKey, slot_of};
+use emberkeep_client::internal::{PeerKey, slot_of};
 
 use super::{
     connection::{self, Via},
@@ -20,6 +20,7 @@ use super::{
     primary_port::{PrimaryPort, kill_after, until_unservable},
 };
 use crate::{
+    error::{Code, Error, Result},
     net::{
         budget::Budget,
         listeners::Listeners,
@@ -28,11 +29,7 @@ use crate::{
         tls::Tls,
         tunnel::{self, Acceptor, Origin},
     },
-    node::{
-        Node, Role,
-        error::{Code, Error, Result},
-        group_commit::GroupCommit,
-    },
+    node::{Node, Role, group_commit::GroupCommit},
     placement::Owner,
     resp::{
         client::Client,
@@ -46,7 +43,8 @@ use crate::{
 };
 
 /// The reply to a client that does not use TLS on a port that has it.
-pub const WANTS_TLS: &[u8] = b"-ERR this port is encrypted: connect with rediss://, or redis-cli --tls\r\n";
+pub(super) const WANTS_TLS: &[u8] =
+    b"-ERR this port is encrypted: connect with rediss://, or redis-cli --tls\r\n";
 const PROTECTED: &[u8] = b"-DENIED this server is in protected mode and has no password, so it serves only clients on its own machine: \
     set requirepass, or protected-mode no\r\n";
 /// The interval of looking for slots that have moved.
@@ -91,7 +89,7 @@ pub(crate) fn serve_sentinel(
     mut config: Config,
     tls: Option<Arc<Tls>>,
 ) -> Result<Port> {
-    if !node.is_member() {
+    if !node.log().is_member() {
         tracing::warn!("--sentinel-port names no primary, because this node is in no replica set");
     }
     config.resp.get_or_insert_default().threads = 1;
@@ -198,7 +196,7 @@ impl Thread {
             return tracing::debug!(%peer, %error, "a connection was not continued after the load");
         }
         let (local, via) = self.entrance(&stream);
-        if via == Via::RedisPort || self.redis.shared.node.role() == Role::Primary {
+        if via == Via::RedisPort || self.redis.shared.node.log().role() == Role::Primary {
             self.serve(stream, (peer, local), via, Some(Box::new(state)), stop).await;
         }
     }
@@ -281,7 +279,7 @@ impl Protocol for Redis {
 async fn follow_slots(shared: &Shared) {
     let (node, mut before) = (&shared.node, None);
     loop {
-        let placement = node.placement();
+        let placement = node.topology().placement();
         let is_gone = |slot| {
             placement.as_ref().is_some_and(|placement| matches!(placement.owner(slot), Owner::Other(..)))
         };

@@ -108,11 +108,14 @@ impl Direct {
                 .zip(2 * number..)
                 .map(|(half, number)| half.replace('%', &number.to_string()))
                 .collect();
-            let before = self.shared.node.stats().log_bytes;
+            let before = self.shared.node.storage().stats().log_bytes;
             let counted = allocation_counter::measure(|| {
                 lines.iter().flat_map(|half| half.split("; ")).for_each(|line| self.run(line.split(' ')))
             });
-            [allocated.min(counted.bytes_total), logged.min(self.shared.node.stats().log_bytes - before)]
+            [
+                allocated.min(counted.bytes_total),
+                logged.min(self.shared.node.storage().stats().log_bytes - before),
+            ]
         })
     }
 }
@@ -157,7 +160,7 @@ async fn a_copying_member_does_not_claim_that_there_is_no_password() {
     let mut direct = Direct::open().await;
     direct.shared.node.engine().demote().unwrap();
     for (is_complete, wanted) in [(false, "-LOADING "), (true, "-ERR AUTH <password> called without")] {
-        direct.shared.node.replication().set_complete(is_complete);
+        direct.shared.node.log().replication().set_complete(is_complete);
         let reply = direct.ask(["AUTH", "pw"]).replies.escape_ascii().to_string();
         assert!(reply.starts_with(wanted), "{reply}");
     }

@@ -6,8 +6,9 @@
 use std::ops::Range;
 
 use crate::{
+    error::VALUE_SETTING,
     net::budget::Share,
-    node::{AckBarrier, Key, error::VALUE_SETTING, messages::Message, transaction::Aborted},
+    node::{AckBarrier, Key, messages::Message, transaction::Aborted},
     resp::{
         acl::{
             command::acl,
@@ -41,7 +42,7 @@ const NOT_IN_TRANSACTION: Fail = Fail::text("ERR Command not allowed inside a tr
 
 /// Applies the refusal of a command to an open transaction. A refused `EXEC` ends the transaction. Any other refusal makes the
 /// next `EXEC` fail.
-pub fn refused(session: &mut Session, args: Args<'_>, fail: Fail) -> Fail {
+pub(super) fn refused(session: &mut Session, args: Args<'_>, fail: Fail) -> Fail {
     let is_exec = is(&args[0], "EXEC") && !matches!(fail, Fail::UnknownCommand { .. });
     if is_exec {
         session.queue = None;
@@ -60,12 +61,12 @@ pub fn refused(session: &mut Session, args: Args<'_>, fail: Fail) -> Fail {
 }
 
 /// Whether a command runs at once even after `MULTI`.
-pub fn runs_at_once(command: &Command) -> bool {
+pub(super) fn runs_at_once(command: &Command) -> bool {
     matches!(command.run, Run::Transaction(_)) || command.has(Flag::NeverQueued)
 }
 
 /// Keeps a command for `EXEC`.
-pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let queue = control.session.queue.as_mut().expect("the caller has checked");
     // Commands on the server run after those on keys, which is too late for these two.
     let is_client = |words: [&str; 2]| {
@@ -101,7 +102,7 @@ pub fn queue(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
 }
 
 /// Runs a step of a transaction.
-pub fn run(
+pub(super) fn run(
     control: &mut Control<'_>,
     step: TransactionCommand,
     args: Args<'_>,
@@ -149,7 +150,7 @@ fn watch(control: &mut Control<'_>, args: Args<'_>) -> Done {
 
 /// How a command on keys runs by itself; `None` for another command.
 #[inline]
-pub fn in_transaction(command: &Command) -> Option<(OnKeys, Mode)> {
+pub(super) fn in_transaction(command: &Command) -> Option<(OnKeys, Mode)> {
     match command.run {
         Run::Keys(on_keys) => Some((on_keys, if command.is_lookup { Mode::Lookup } else { Mode::Alone })),
         Run::ImportBatch => Some((import_batch::run, Mode::Multi)),
@@ -160,7 +161,7 @@ pub fn in_transaction(command: &Command) -> Option<(OnKeys, Mode)> {
 
 /// Runs `work` as one transaction, and then publishes its events. If `work` or the commit fails, nothing is written.
 #[inline]
-pub fn on_keys<T>(
+pub(super) fn on_keys<T>(
     control: &mut Control<'_>,
     mode: Mode,
     reply: &mut Reply<'_>,
@@ -275,7 +276,7 @@ fn exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Done {
 }
 
 /// Continues the reply to `EXEC`. Returns the next command that waits, after which it must be called again.
-pub fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(Waits, OwnedArgs)> {
+pub(super) fn resume_exec(control: &mut Control<'_>, reply: &mut Reply<'_>) -> Option<(Waits, OwnedArgs)> {
     while let Some(next) = control.session.rest_of_exec.pop_front() {
         let begin = reply.len();
         let done = match next {

@@ -7,7 +7,7 @@ const CODES_MAX: usize = 128;
 const CODE_LEN_MAX: usize = 32;
 
 #[derive(Debug, Default)]
-pub struct Activity {
+pub(crate) struct Activity {
     /// Commands, received bytes and sent bytes: per second between the last two samples.
     pub rates: [f64; 3],
     /// The uptime and the totals of the last sample.
@@ -17,7 +17,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    pub fn sample(&mut self, now: Duration, totals: [u64; 3]) {
+    pub(crate) fn sample(&mut self, now: Duration, totals: [u64; 3]) {
         let (at, before) = std::mem::replace(&mut self.sampled, (now, totals));
         if now > at {
             self.rates = std::array::from_fn(|n| {
@@ -27,12 +27,12 @@ impl Activity {
     }
 
     /// The most memory that was seen, including this reading.
-    pub fn peak(&mut self, bytes: u64) -> u64 {
+    pub(crate) fn peak(&mut self, bytes: u64) -> u64 {
         self.peak_bytes = self.peak_bytes.max(bytes);
         self.peak_bytes
     }
 
-    pub fn count_error(&mut self, reply: &str) {
+    pub(crate) fn count_error(&mut self, reply: &str) {
         let is_code = |word: &&str| {
             (1..=CODE_LEN_MAX).contains(&word.len())
                 && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')

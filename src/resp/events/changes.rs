@@ -8,7 +8,8 @@ use std::{
 
 use super::{notifications::Notifications, tracking::Tracking};
 use crate::{
-    node::{AckBarrier, DATABASES, Effect, Node, Observed, Observer, Reason},
+    databases::DATABASES,
+    node::{AckBarrier, Effect, Node, Observed, Observer, Reason},
     sync::Mutex,
 };
 
@@ -19,11 +20,11 @@ thread_local! {
 
 /// Marks the changes of this thread as those of a client, until it is dropped.
 #[derive(Debug)]
-pub struct ByClient(());
+pub(crate) struct ByClient(());
 
 impl ByClient {
     #[inline]
-    pub fn new(id: u64) -> ByClient {
+    pub(crate) fn new(id: u64) -> ByClient {
         CLIENT.set(id);
         ByClient(())
     }
@@ -38,7 +39,7 @@ impl Drop for ByClient {
 
 /// The listeners for changes of keys.
 #[derive(Debug)]
-pub struct Changes {
+pub(crate) struct Changes {
     pub notifications: Notifications,
     pub tracking: Tracking,
     node: Weak<Node>,
@@ -47,7 +48,7 @@ pub struct Changes {
 
 impl Changes {
     /// `node` is empty for a port that serves no keys: the engine has only one observer.
-    pub fn new(node: Weak<Node>, tracking: Tracking) -> Arc<Changes> {
+    pub(crate) fn new(node: Weak<Node>, tracking: Tracking) -> Arc<Changes> {
         Arc::new(Changes {
             notifications: Notifications::default(),
             tracking,
@@ -57,7 +58,7 @@ impl Changes {
     }
 
     /// Starts or stops to observe the engine, after notifications or tracking have changed. Must not be called in a transaction.
-    pub fn adjust(self: &Arc<Self>) {
+    pub(crate) fn adjust(self: &Arc<Self>) {
         let Some(node) = self.node.upgrade() else { return };
         let mut is_observing = self.is_observing.lock();
         let is_wanted = self.notifications.is_on() || self.tracking.is_on();

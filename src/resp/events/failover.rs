@@ -20,11 +20,11 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Publishes each change of the members. Returns if this node is in no replica set.
-pub async fn publish_primaries(shared: &Shared) {
-    let (leader_lease, mut last, mut ended) = (shared.node.replication().leader_lease(), None, 0);
-    let mut failovers = shared.node.replication().failovers.subscribe();
-    while shared.node.is_member() {
-        let set = shared.node.replica_set();
+pub(crate) async fn publish_primaries(shared: &Shared) {
+    let (leader_lease, mut last, mut ended) = (shared.node.log().replication().leader_lease(), None, 0);
+    let mut failovers = shared.node.log().replication().failovers.subscribe();
+    while shared.node.log().is_member() {
+        let set = shared.node.log().replica_set();
         let has_stepped_down = std::mem::replace(&mut ended, leader_lease.ended()) != ended;
         if has_stepped_down && !shared.is_sentinel {
             // Disconnects all clients, as Sentinel does at an old primary. A client without a subscription would keep sending its

@@ -14,10 +14,10 @@ use std::{
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::{
+    glob,
     node::{
         AckBarrier,
         access::Grant,
-        glob,
         messages::{Audience, Message, Subscribers as Deliver},
     },
     resp::{
@@ -28,11 +28,11 @@ use crate::{
 };
 
 /// The channel on which a client of RESP2 gets invalidations.
-pub const INVALIDATE: &[u8] = b"__redis__:invalidate";
+pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
 /// A message to a client that answers no request.
 #[derive(Clone, Debug)]
-pub enum Push {
+pub(crate) enum Push {
     /// A message on a channel. `pattern`: the subscription that matched, unless it was the channel itself.
     Message { pattern: Option<Arc<[u8]>>, message: Message },
     /// A key that the client may have cached has changed; `None`: any key.
@@ -45,7 +45,7 @@ pub enum Push {
 
 impl Push {
     /// The writes that must be safe before it is sent.
-    pub fn barrier(&self) -> AckBarrier {
+    pub(crate) fn barrier(&self) -> AckBarrier {
         if let Push::Message { message, .. } = self { message.barrier } else { AckBarrier::default() }
     }
 
@@ -63,7 +63,7 @@ impl Push {
 
 /// The receiving end of the messages for a connection.
 #[derive(Debug)]
-pub struct Inbox {
+pub(crate) struct Inbox {
     receiver: UnboundedReceiver<Push>,
     waiting: Arc<AtomicUsize>,
     bytes_max: usize,
@@ -75,14 +75,14 @@ fn charge(push: &Push, bytes_max: usize) -> usize {
 }
 
 impl Inbox {
-    pub async fn next(&mut self) -> Option<Push> {
+    pub(crate) async fn next(&mut self) -> Option<Push> {
         let push = self.receiver.recv().await?;
         self.waiting.fetch_sub(charge(&push, self.bytes_max), Ordering::Relaxed);
         Some(push)
     }
 
     /// The next message, if it has already arrived.
-    pub fn try_next(&mut self) -> Option<Push> {
+    pub(crate) fn try_next(&mut self) -> Option<Push> {
         let push = self.receiver.try_recv().ok()?;
         self.waiting.fetch_sub(charge(&push, self.bytes_max), Ordering::Relaxed);
         Some(push)
@@ -91,7 +91,7 @@ impl Inbox {
 
 /// The sending end of an inbox.
 #[derive(Clone, Debug)]
-pub struct Mailbox {
+pub(crate) struct Mailbox {
     sender: UnboundedSender<Push>,
     waiting: Arc<AtomicUsize>,
     bytes_max: usize,
@@ -102,7 +102,7 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// Both ends for a connection. It is closed if more than `bytes_max` bytes wait.
-    pub fn new(client: Arc<Client>, bytes_max: usize) -> (Mailbox, Inbox) {
+    pub(crate) fn new(client: Arc<Client>, bytes_max: usize) -> (Mailbox, Inbox) {
         let (sender, receiver) = unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         (
@@ -112,11 +112,11 @@ impl Mailbox {
     }
 
     /// This mailbox for one subscription, which gets only the channels that a key allows.
-    pub fn limited_to(&self, only: Option<Arc<Grant>>) -> Mailbox {
+    pub(crate) fn limited_to(&self, only: Option<Arc<Grant>>) -> Mailbox {
         Mailbox { only, ..self.clone() }
     }
 
-    pub fn send(&self, push: Push) {
+    pub(crate) fn send(&self, push: Push) {
         let len = charge(&push, self.bytes_max);
         if self.waiting.fetch_add(len, Ordering::Relaxed) + len > self.bytes_max {
             if !self.client.is_killed() {
@@ -133,7 +133,7 @@ impl Mailbox {
 
 /// The subscriptions of all clients.
 #[derive(Debug, Default)]
-pub struct Hub {
+pub(crate) struct Hub {
     state: Mutex<State>,
     monitors: AtomicUsize,
     /// Only this node publishes on the channels of Sentinel.
@@ -152,14 +152,14 @@ struct State {
 
 /// A channel by its name, all that match a pattern, or a sharded channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Channel,
     Pattern,
     Shard,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
+    pub(crate) const ALL: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
 }
 
 impl State {
@@ -191,16 +191,16 @@ impl State {
 }
 
 impl Hub {
-    pub fn new(guards_sentinel: bool) -> Hub {
+    pub(crate) fn new(guards_sentinel: bool) -> Hub {
         Hub { guards_sentinel, ..Hub::default() }
     }
 
-    pub fn subscribe(&self, kind: Kind, name: &[u8], mailbox: Mailbox) {
+    pub(crate) fn subscribe(&self, kind: Kind, name: &[u8], mailbox: Mailbox) {
         let mut state = self.state.lock();
         state.of(kind).entry(name.into()).or_default().insert(mailbox.client.id, mailbox);
     }
 
-    pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: &Client) {
+    pub(crate) fn unsubscribe(&self, kind: Kind, name: &[u8], client: &Client) {
         let mut state = self.state.lock();
         if let Some(subscribers) = state.of(kind).get_mut(name) {
             subscribers.remove(&client.id);
@@ -211,20 +211,20 @@ impl Hub {
     }
 
     /// Sends every command to this connection from now on.
-    pub fn monitor(&self, mailbox: &Mailbox) {
+    pub(crate) fn monitor(&self, mailbox: &Mailbox) {
         let mut state = self.state.lock();
         state.monitors.insert(mailbox.client.id, mailbox.clone());
         self.monitors.store(state.monitors.len(), Ordering::Relaxed);
     }
 
-    pub fn end_monitor(&self, client: &Client) {
+    pub(crate) fn end_monitor(&self, client: &Client) {
         let mut state = self.state.lock();
         state.monitors.remove(&client.id);
         self.monitors.store(state.monitors.len(), Ordering::Relaxed);
     }
 
     /// Ends all subscriptions of a client, with a search of every channel. For a connection that ended with a panic.
-    pub fn forget(&self, client: &Client) {
+    pub(crate) fn forget(&self, client: &Client) {
         let mut state = self.state.lock();
         for kind in Kind::ALL {
             state.of(kind).retain(|_, subscribers| {
@@ -237,38 +237,38 @@ impl Hub {
     }
 
     /// Whether any client uses `MONITOR`.
-    pub fn is_monitored(&self) -> bool {
+    pub(crate) fn is_monitored(&self) -> bool {
         self.monitors.load(Ordering::Relaxed) > 0
     }
 
-    pub fn show(&self, command: &str) {
+    pub(crate) fn show(&self, command: &str) {
         let command: Arc<str> = command.into();
         self.state.lock().monitors.values().for_each(|mailbox| mailbox.send(Push::Command(command.clone())));
     }
 
     /// The number of subscribers that a message would reach on this node.
-    pub fn audience(&self, audience: Audience, channel: &[u8]) -> usize {
+    pub(crate) fn audience(&self, audience: Audience, channel: &[u8]) -> usize {
         self.state.lock().matching(audience, channel).count()
     }
 
     /// The channels with subscribers, all or those that match the pattern.
-    pub fn channels(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
+    pub(crate) fn channels(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
         let matching = |name: &&Arc<[u8]>| pattern.is_none_or(|pattern| glob::matches(pattern, name));
         self.state.lock().of(kind).keys().filter(matching).cloned().collect()
     }
 
     /// The number of subscribers to a channel by its name.
-    pub fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
+    pub(crate) fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
         self.state.lock().of(kind).get(channel).map_or(0, HashMap::len)
     }
 
     /// The mailbox of a client, if that has subscribed to the channel.
-    pub fn subscriber(&self, channel: &[u8], id: u64) -> Option<Mailbox> {
+    pub(crate) fn subscriber(&self, channel: &[u8], id: u64) -> Option<Mailbox> {
         self.state.lock().channels.get(channel)?.get(&id).cloned()
     }
 
     /// Disconnects the clients that have one of the chosen subscriptions.
-    pub fn disconnect_if(&self, why: &str, is_chosen: impl Fn(Kind, &[u8]) -> bool) {
+    pub(crate) fn disconnect_if(&self, why: &str, is_chosen: impl Fn(Kind, &[u8]) -> bool) {
         let mut state = self.state.lock();
         for kind in Kind::ALL {
             let chosen = state.of(kind).iter().filter(|(name, _)| is_chosen(kind, name));
@@ -282,13 +282,13 @@ impl Hub {
     }
 
     /// The numbers of channels and of patterns with subscribers.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         let state = self.state.lock();
         (state.channels.len(), state.patterns.len())
     }
 
     /// Sends a message to its subscribers, whatever its channel. Returns their number.
-    pub fn announce(&self, message: &Message) -> usize {
+    pub(crate) fn announce(&self, message: &Message) -> usize {
         let mut count = 0;
         for (pattern, mailbox) in self.state.lock().matching(message.audience, &message.channel) {
             mailbox.send(Push::Message { pattern: pattern.cloned(), message: message.clone() });

@@ -16,14 +16,14 @@ const SAMPLES_MAX: usize = 160;
 
 /// The recorded spikes.
 #[derive(Debug, Default)]
-pub struct Latency {
+pub(crate) struct Latency {
     threshold_millis: AtomicU64,
     events: Mutex<BTreeMap<&'static str, Series>>,
 }
 
 /// The longest time in a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Seconds since 1970.
     pub at_secs: u64,
     pub millis: u64,
@@ -31,27 +31,27 @@ pub struct Sample {
 
 /// The samples of an event, the oldest first, and the longest time of all since it was reset.
 #[derive(Clone, Debug, Default)]
-pub struct Series {
+pub(crate) struct Series {
     pub samples: VecDeque<Sample>,
     pub max_millis: u64,
 }
 
 impl Latency {
-    pub fn threshold_millis(&self) -> u64 {
+    pub(crate) fn threshold_millis(&self) -> u64 {
         self.threshold_millis.load(Ordering::Relaxed)
     }
 
-    pub fn set_threshold_millis(&self, millis: u64) {
+    pub(crate) fn set_threshold_millis(&self, millis: u64) {
         self.threshold_millis.store(millis, Ordering::Relaxed);
     }
 
     /// Whether monitoring is on.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.threshold_millis() > 0
     }
 
     /// Records how long an event took, if that reaches the threshold.
-    pub fn note(&self, event: &'static str, took: Duration, now: UnixMillis) {
+    pub(crate) fn note(&self, event: &'static str, took: Duration, now: UnixMillis) {
         let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         if !self.is_on() || millis < self.threshold_millis() {
             return;
@@ -72,12 +72,12 @@ impl Latency {
     }
 
     /// Every event with spikes, and its samples.
-    pub fn events(&self) -> Vec<(&'static str, Series)> {
+    pub(crate) fn events(&self) -> Vec<(&'static str, Series)> {
         self.events.lock().iter().map(|(event, series)| (*event, series.clone())).collect()
     }
 
     /// Removes the named events. Returns their number.
-    pub fn reset(&self, is_named: impl Fn(&str) -> bool) -> usize {
+    pub(crate) fn reset(&self, is_named: impl Fn(&str) -> bool) -> usize {
         let mut events = self.events.lock();
         let before = events.len();
         events.retain(|event, _| !is_named(event));

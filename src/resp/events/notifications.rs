@@ -52,7 +52,7 @@ fn bits_of(letter: char) -> Option<u32> {
 
 /// Something that happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub(crate) struct Event {
     /// As the documentation of keyspace notifications names it.
     pub name: &'static str,
     pub namespace: u16,
@@ -61,13 +61,13 @@ pub struct Event {
 
 /// Which events are published.
 #[derive(Debug, Default)]
-pub struct Notifications {
+pub(crate) struct Notifications {
     wanted: AtomicU32,
 }
 
 impl Notifications {
     /// The current letters, in their short form.
-    pub fn letters(&self) -> String {
+    pub(crate) fn letters(&self) -> String {
         let bits = self.wanted.load(Ordering::Relaxed);
         let all = bits & ALL_CLASSES == ALL_CLASSES;
         let classes = LETTERS.iter().filter(|(_, bit)| bits & bit != 0 && !(all && bit & ALL_CLASSES != 0));
@@ -76,17 +76,17 @@ impl Notifications {
     }
 
     /// Sets the letters.
-    pub fn set_letters(&self, letters: &str) {
+    pub(crate) fn set_letters(&self, letters: &str) {
         let bits = letters.chars().filter_map(bits_of).fold(0, |bits, more| bits | more);
         self.wanted.store(bits, Ordering::Relaxed);
     }
 
     /// Whether events are published at all.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.wanted.load(Ordering::Relaxed) & (KEYSPACE | KEYEVENT) != 0
     }
 
-    pub fn wants_misses(&self) -> bool {
+    pub(crate) fn wants_misses(&self) -> bool {
         self.wanted.load(Ordering::Relaxed) & MISS != 0
     }
 
@@ -95,7 +95,7 @@ impl Notifications {
     }
 
     /// Sends an event to its subscribers.
-    pub fn publish(&self, messages: &Messages, name: &'static str, key: Key<'_>, barrier: AckBarrier) {
+    pub(crate) fn publish(&self, messages: &Messages, name: &'static str, key: Key<'_>, barrier: AckBarrier) {
         let class = match name {
             "set" | "incrby" | "incrbyfloat" | "append" | "setrange" | "setbit" | "pfadd" => STRING,
             "rpush" | "rpop" | "sortstore" => LIST,

@@ -17,11 +17,11 @@ const CODES: [&str; 9] =
 
 /// The kinds that have been logged.
 #[derive(Debug, Default)]
-pub struct Refusals(Mutex<BTreeSet<&'static str>>);
+pub(crate) struct Refusals(Mutex<BTreeSet<&'static str>>);
 
 impl Refusals {
     /// Logs the refusal if it is the first of its kind.
-    pub fn note(&self, fail: &Fail, client: &Client) {
+    pub(crate) fn note(&self, fail: &Fail, client: &Client) {
         let Some(kind) = kind(fail) else { return };
         if !self.0.lock().insert(kind) {
             return;

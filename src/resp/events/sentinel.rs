@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 /// The followers that were announced, each with the monotonic time since which it is down.
-pub type Followers = BTreeMap<u64, Option<Duration>>;
+pub(crate) type Followers = BTreeMap<u64, Option<Duration>>;
 
 /// The channel of new primaries. A message is `NAME OLD-HOST OLD-PORT NEW-HOST NEW-PORT`.
-pub const SWITCH_MASTER: &str = "+switch-master";
+pub(crate) const SWITCH_MASTER: &str = "+switch-master";
 
 /// The channels and patterns that clients subscribe to at a sentinel. Most have no messages, and are accepted because
 /// a client gives up if one is refused.
@@ -33,6 +33,6 @@ const CHANNELS: [&str; 19] = [
 ];
 
 /// Whether clients of Redis Sentinel subscribe to this channel or pattern.
-pub fn is_of_sentinel(name: &[u8]) -> bool {
+pub(crate) fn is_of_sentinel(name: &[u8]) -> bool {
     CHANNELS.iter().any(|channel| channel.as_bytes() == name)
 }

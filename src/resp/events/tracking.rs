@@ -26,7 +26,7 @@ const CLIENT_OVERHEAD: usize = 16;
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Clone, Debug, Default)]
-pub struct Mode {
+pub(crate) struct Mode {
     /// The client that gets the invalidations.
     pub redirect: Option<u64>,
     /// `BCAST`: all keys with one of the prefixes are reported, whether they were read or not.
@@ -48,7 +48,7 @@ struct Tracker {
 }
 
 #[derive(Debug)]
-pub struct Tracking {
+pub(crate) struct Tracking {
     state: Mutex<State>,
     is_on: AtomicBool,
     hub: Arc<Hub>,
@@ -96,17 +96,17 @@ impl State {
 }
 
 impl Tracking {
-    pub fn new(hub: Arc<Hub>) -> Tracking {
+    pub(crate) fn new(hub: Arc<Hub>) -> Tracking {
         Tracking { state: Mutex::default(), is_on: AtomicBool::new(false), hub }
     }
 
     /// Whether any client tracks.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::SeqCst)
     }
 
     /// Begins to track for a client, or changes its mode.
-    pub fn begin(&self, id: u64, mode: Mode, mailbox: Mailbox, permissions: Arc<Permissions>) {
+    pub(crate) fn begin(&self, id: u64, mode: Mode, mailbox: Mailbox, permissions: Arc<Permissions>) {
         let mut state = self.state.lock();
         if mode.is_broadcast && !state.broadcast.contains(&id) {
             state.broadcast.push(id);
@@ -116,7 +116,7 @@ impl Tracking {
     }
 
     /// Stops tracking for a client. Its keys stay until they change, or until the last client stops.
-    pub fn end(&self, id: u64) {
+    pub(crate) fn end(&self, id: u64) {
         let mut state = self.state.lock();
         state.trackers.remove(&id);
         state.broadcast.retain(|other| *other != id);
@@ -127,18 +127,18 @@ impl Tracking {
     }
 
     /// Whether the last invalidation for a client failed to find its redirect target.
-    pub fn is_broken(&self, id: u64) -> bool {
+    pub(crate) fn is_broken(&self, id: u64) -> bool {
         self.state.lock().trackers.get(&id).is_some_and(|tracker| tracker.is_broken)
     }
 
     /// The numbers of clients and of keys.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         let state = self.state.lock();
         (state.trackers.len(), state.keys.len())
     }
 
     /// Notes keys that a client is about to read.
-    pub fn note(&self, id: u64, keys: &[&[u8]]) {
+    pub(crate) fn note(&self, id: u64, keys: &[&[u8]]) {
         let state = &mut *self.state.lock();
         for key in keys {
             // Evicts before the key is added, because an invalidation must not precede its read.
@@ -162,7 +162,7 @@ impl Tracking {
     }
 
     /// Reports a change of a key. `writer`: the client that has made it, or 0.
-    pub fn invalidate(&self, key: Key<'_>, writer: u64) {
+    pub(crate) fn invalidate(&self, key: Key<'_>, writer: u64) {
         if !self.is_on() {
             return;
         }
@@ -189,7 +189,7 @@ impl Tracking {
     }
 
     /// Tells all clients to drop all keys. `flush` is the LSN of the flush, which the engine reports many times.
-    pub fn invalidate_all(&self, flush: Option<Lsn>) {
+    pub(crate) fn invalidate_all(&self, flush: Option<Lsn>) {
         if !self.is_on() {
             return;
         }

@@ -27,19 +27,24 @@ const SECRET_PARAMETERS: [&str; 6] = [
 
 /// The words of a command, with `(redacted)` in the place of each secret.
 #[derive(Clone, Copy, Debug)]
-pub struct Visible<'a>(Args<'a>);
+pub(crate) struct Visible<'a>(Args<'a>);
 
 impl<'a> Visible<'a> {
-    pub fn of(args: Args<'a>) -> Visible<'a> {
+    pub(crate) fn of(args: Args<'a>) -> Visible<'a> {
         Visible(args)
     }
 
     /// The line of `MONITOR`.
-    pub fn line(self, UnixMillis(now): UnixMillis, database: u16, client: impl fmt::Display) -> String {
+    pub(crate) fn line(
+        self,
+        UnixMillis(now): UnixMillis,
+        database: u16,
+        client: impl fmt::Display,
+    ) -> String {
         format!("{}.{:03}000 [{database} {client}]{self}", now / 1000, now % 1000)
     }
 
-    pub fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
+    pub(crate) fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let mut shown = Shown::at_start(self.0);
         self.0.iter().map(move |word| if shown.next(word) { word } else { REDACTED })
     }

@@ -36,12 +36,12 @@ impl Stack {
     /// # Safety
     /// The caller runs in a protected call on this state, with 8 free slots before it pushes. While it calls a method that takes
     /// `&mut self`, no frame since that call may hold a value with a destructor.
-    pub unsafe fn new(state: *mut lua_State) -> Stack {
+    pub(super) unsafe fn new(state: *mut lua_State) -> Stack {
         Stack(state)
     }
 
     /// All values, from the bottom.
-    pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
+    pub(super) fn items(&self) -> impl Iterator<Item = Item<'_>> {
         // SAFETY: it only reads the state.
         (1..=unsafe { ffi::lua_gettop(self.0) }).map(|index| self.item(index))
     }
@@ -64,13 +64,13 @@ impl Stack {
         }
     }
 
-    pub fn push_string(&mut self, bytes: &[u8]) {
+    pub(super) fn push_string(&mut self, bytes: &[u8]) {
         // SAFETY: see `new`.
         unsafe { ffi::lua_pushlstring_(self.0, bytes.as_ptr().cast(), bytes.len()) };
     }
 
     /// Pushes an array of strings.
-    pub fn push_words(&mut self, words: Args<'_>) {
+    pub(super) fn push_words(&mut self, words: Args<'_>) {
         self.push_array(words.len(), |stack, at| stack.push_string(&words[at]));
     }
 
@@ -108,7 +108,7 @@ impl Stack {
     }
 
     /// Takes one reply of this server off `bytes`, and pushes it.
-    pub fn push_reply(&mut self, bytes: &mut &[u8]) {
+    pub(super) fn push_reply(&mut self, bytes: &mut &[u8]) {
         let end = bytes.iter().position(|byte| *byte == b'\r').expect("a reply begins with a line");
         let (kind, line) = (bytes[0], &bytes[1..end]);
         *bytes = &bytes[end + 2..];
@@ -156,7 +156,7 @@ impl Stack {
     }
 
     /// Pops the result of a script, and writes it. No metamethod runs. `proto` is that of the script, not that of its client.
-    pub fn pop_reply(&mut self, reply: &mut Reply<'_>, proto: Proto, depth: usize) {
+    pub(super) fn pop_reply(&mut self, reply: &mut Reply<'_>, proto: Proto, depth: usize) {
         // SAFETY: see `new`.
         let top = unsafe {
             lua_checktime(self.0);

@@ -19,7 +19,7 @@ use super::patched::{at_each_tick, ticks, want_tick};
 
 /// The limits of one run.
 #[derive(Clone, Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     pub time: Duration,
     /// The part of `time` that earlier scripts of the same transaction have used.
     pub spent: Duration,
@@ -30,7 +30,7 @@ pub struct Budget {
 
 /// Why a script was ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Abort {
+pub(crate) enum Abort {
     Time,
     Memory,
     Killed,
@@ -67,13 +67,13 @@ impl Drop for Held<'_> {
 
 impl Guard {
     /// Installs a guard, which the interpreter checks at each tick.
-    pub fn install(lua: &Lua) -> Result<Rc<Guard>> {
+    pub(super) fn install(lua: &Lua) -> Result<Rc<Guard>> {
         let guard = Rc::<Guard>::default();
         let own = guard.clone();
         at_each_tick(lua, move || own.check().is_err()).map(|()| guard)
     }
 
-    pub fn begin(&self, budget: &Budget) {
+    pub(super) fn begin(&self, budget: &Budget) {
         want_tick();
         let kills = budget.kills.load(Ordering::Relaxed);
         self.run.replace(Some(Run { budget: budget.clone(), begun: Instant::now(), kills }));
@@ -81,25 +81,25 @@ impl Guard {
     }
 
     /// Limits the remaining time of the script to twice the time that it has run so far.
-    pub fn shorten(&self) {
+    pub(super) fn shorten(&self) {
         if let Some(Run { budget, begun, .. }) = &mut *self.run.borrow_mut() {
             budget.time = budget.time.min(budget.spent + 3 * begun.elapsed() + Duration::from_millis(1));
         }
     }
 
-    pub fn aborted(&self) -> Option<Abort> {
+    pub(super) fn aborted(&self) -> Option<Abort> {
         self.abort.get()
     }
 
     /// Ends the script. Returns the error to raise.
-    pub fn abort(&self, why: Abort) -> Error {
+    pub(super) fn abort(&self, why: Abort) -> Error {
         self.abort.set(self.abort.get().or(Some(why)));
         Error::runtime("the script was aborted")
     }
 
     /// Fails if the script must end.
     #[inline]
-    pub fn check(&self) -> Result<()> {
+    pub(super) fn check(&self) -> Result<()> {
         if self.abort.get().is_none() && self.checked_at.get() == ticks() {
             Ok(())
         } else {
@@ -120,19 +120,19 @@ impl Guard {
     }
 
     /// The number of leading bytes that match. It stops early if the script must end, whose result is then dropped.
-    pub fn span(&self, bytes: &[u8], matches: impl Fn(&u8) -> bool) -> usize {
+    pub(super) fn span(&self, bytes: &[u8], matches: impl Fn(&u8) -> bool) -> usize {
         bytes.iter().take_while(|byte| matches(byte) && self.check().is_ok()).count()
     }
 
     /// Fails if the script must end, or if a buffer of this length could not become a Lua string. Lua does not count our buffers.
-    pub fn check_len(&self, len: usize) -> Result<()> {
+    pub(super) fn check_len(&self, len: usize) -> Result<()> {
         let is_too_long =
             self.run.borrow().as_ref().is_some_and(|run| self.held.get() + len > run.budget.memory);
         if is_too_long { Err(self.abort(Abort::Memory)) } else { self.check() }
     }
 
     /// Charges a buffer to the script's memory until the result is dropped. Fails if it does not fit.
-    pub fn hold(&self, len: usize) -> Result<Held<'_>> {
+    pub(super) fn hold(&self, len: usize) -> Result<Held<'_>> {
         self.check_len(len)?;
         self.held.update(|held| held + len);
         Ok(Held(self, len))

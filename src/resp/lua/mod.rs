@@ -27,7 +27,7 @@ mod server;
 mod source;
 mod vm;
 
-pub use self::{
+pub(super) use self::{
     guard::{Abort, Budget},
     server::Server,
     source::{Flags, Source, digest, split_shebang},

@@ -30,7 +30,7 @@ const LOGGED_MAX: usize = 1024;
 const KEPT_LEN_MAX: usize = 64 << 10;
 
 /// Runs the commands of a script.
-pub trait Server {
+pub(crate) trait Server {
     /// Runs a command of at least one word, and writes its reply or its error. Returns false if the script must end at once.
     fn call(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool;
     /// Whether the script has got wrong replies, and continues only to show which keys it needs.

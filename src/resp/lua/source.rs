@@ -7,7 +7,7 @@ const FLAGS: [&str; 5] = ["no-writes", "no-cluster", "allow-cross-slot-keys", "a
 
 /// What a script or a function declares about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Flags {
+pub(crate) struct Flags {
     pub no_writes: bool,
     pub no_cluster: bool,
     pub allows_cross_slot: bool,
@@ -18,7 +18,7 @@ pub struct Flags {
 impl Flags {
     /// # Errors
     /// The first name that is not a flag.
-    pub fn parse<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Flags, &'a str> {
+    pub(crate) fn parse<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Flags, &'a str> {
         let mut is_set = [false; FLAGS.len()];
         for name in names {
             is_set[FLAGS.iter().position(|known| *known == name).ok_or(name)?] = true;
@@ -30,7 +30,7 @@ impl Flags {
 
 /// A script of `EVAL`.
 #[derive(Debug)]
-pub struct Source {
+pub(crate) struct Source {
     pub digest: String,
     /// The text without the shebang. It keeps that line's break, so that errors name the right lines.
     pub body: Vec<u8>,
@@ -43,7 +43,7 @@ pub struct Source {
 impl Source {
     /// # Errors
     /// The reply to an invalid shebang.
-    pub fn parse(digest: String, text: &[u8]) -> Result<Source, String> {
+    pub(crate) fn parse(digest: String, text: &[u8]) -> Result<Source, String> {
         let Some((line, body)) = split_shebang(text) else {
             return match text.starts_with(b"#!") {
                 true => Err("ERR Invalid script shebang".to_owned()),
@@ -66,12 +66,12 @@ impl Source {
 }
 
 /// The first line if it begins with `#!`, and the rest from its line break on.
-pub fn split_shebang(text: &[u8]) -> Option<(String, &[u8])> {
+pub(crate) fn split_shebang(text: &[u8]) -> Option<(String, &[u8])> {
     let end = text.starts_with(b"#!").then(|| memchr::memchr(b'\n', text))??;
     Some((String::from_utf8_lossy(&text[..end]).into_owned(), &text[end..]))
 }
 
 /// SHA-1 in hexadecimal.
-pub fn digest(text: &[u8]) -> String {
+pub(crate) fn digest(text: &[u8]) -> String {
     Sha1::from(text).digest().to_string()
 }

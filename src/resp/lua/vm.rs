@@ -39,7 +39,7 @@ thread_local!(static VM: Cell<Option<Box<Vm>>> = const { Cell::new(None) });
 
 /// The script or function to run.
 #[derive(Clone, Copy, Debug)]
-pub enum Program<'a> {
+pub(crate) enum Program<'a> {
     Script(&'a Source),
     /// A function. Each API key has its own instance of a library, because its local variables outlast a call.
     Function {
@@ -51,7 +51,7 @@ pub enum Program<'a> {
 
 /// Why a script has no result.
 #[derive(Debug)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// An error reply. The script's earlier writes are kept.
     Error(String),
     /// The script was aborted, and its writes must be dropped.
@@ -59,17 +59,17 @@ pub enum Failure {
 }
 
 /// Checks that a script compiles.
-pub fn check(source: &Source, budget: &Budget) -> Result<(), Failure> {
+pub(crate) fn check(source: &Source, budget: &Budget) -> Result<(), Failure> {
     with_vm(budget, |vm| vm.script(source).map(drop))
 }
 
 /// Loads a library, to learn its functions.
-pub fn functions_of(code: &[u8], budget: &Budget) -> Result<Vec<FunctionInfo>, Failure> {
+pub(crate) fn functions_of(code: &[u8], budget: &Budget) -> Result<Vec<FunctionInfo>, Failure> {
     with_vm(budget, |vm| vm.load_library(code).map(|registered| registered.functions))
 }
 
 /// Runs a program with its keys and arguments, and writes its result.
-pub fn run(
+pub(crate) fn run(
     program: Program<'_>,
     given: [Args<'_>; 2],
     budget: &Budget,

@@ -1,5 +1,5 @@
 //! The Redis protocol as bytes: requests in, replies out. Knows nothing of the server.
 
-pub mod number;
-pub mod reply;
-pub mod request;
+pub(super) mod number;
+pub(super) mod reply;
+pub(crate) mod request;

@@ -1,7 +1,7 @@
 //! Numbers in arguments and values, parsed as strictly as in redis-server, and formatted as there.
 
 /// A decimal integer in its only valid form: no plus, no spaces, no leading zeros.
-pub fn integer(text: &[u8]) -> Option<i64> {
+pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let plain = match digits {
         [b'0'] => text.len() == 1,
@@ -12,7 +12,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 }
 
 /// A floating-point number: decimal, with or without an exponent, or an infinity. Or a hexadecimal integer.
-pub fn float(text: &[u8]) -> Option<f64> {
+pub(crate) fn float(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if let Some(digits) = unsigned.strip_prefix("0x").or(unsigned.strip_prefix("0X")) {
@@ -26,7 +26,7 @@ pub fn float(text: &[u8]) -> Option<f64> {
 }
 
 /// A score or a coordinate: as [`float`], but not hexadecimal, nor too large or too small for 64 bits.
-pub fn double(text: &[u8]) -> Option<f64> {
+pub(crate) fn double(text: &[u8]) -> Option<f64> {
     let number = float(text).filter(|_| !text.iter().any(|byte| matches!(byte, b'x' | b'X')))?;
     let digits = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
     let is_lost = (number.is_infinite() || number == 0.0) && digits().any(|byte| matches!(byte, b'1'..=b'9'));
@@ -34,13 +34,13 @@ pub fn double(text: &[u8]) -> Option<f64> {
 }
 
 /// The integer that a float is written as, if it is one.
-pub fn as_integer(number: f64) -> Option<i64> {
+pub(crate) fn as_integer(number: f64) -> Option<i64> {
     let is_whole = number.abs() <= (i64::MAX / 2) as f64 && number as i64 as f64 == number;
     (is_whole && (number != 0.0 || number.is_sign_positive())).then_some(number as i64)
 }
 
 /// The shortest digits that mean this number, with an exponent where redis-server writes one.
-pub fn format_double(number: f64) -> String {
+pub(crate) fn format_double(number: f64) -> String {
     if let Some(integer) = as_integer(number) {
         return integer.to_string();
     }
@@ -56,7 +56,7 @@ pub fn format_double(number: f64) -> String {
 
 /// The sum of two numbers in its shortest form. Decimal numbers are added exactly, so that 0.1 and 0.2 are 0.3; redis-server
 /// uses longer floats for that. `None` if either text is not a number.
-pub fn add_floats(a: &[u8], b: &[u8]) -> Option<Result<String, NotFinite>> {
+pub(crate) fn add_floats(a: &[u8], b: &[u8]) -> Option<Result<String, NotFinite>> {
     let (x, y) = (float(a)?, float(b)?);
     if let (Some(a), Some(b)) = (Decimal::parse(a), Decimal::parse(b))
         && let Some(sum) = a.plus(b)
@@ -83,7 +83,7 @@ fn rounded(number: f64) -> String {
 
 /// The sum is infinite or NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotFinite;
+pub(crate) struct NotFinite;
 
 /// A decimal number: its digits, and how many of them are after the point.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use crate::node::reserve_resident;
 
 /// The version of the protocol that a client has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proto {
+pub(crate) enum Proto {
     /// RESP2, the version of every new connection.
     Two,
     /// RESP3, with maps, sets, doubles and pushes.
@@ -17,7 +17,7 @@ pub enum Proto {
 
 /// Writes replies, one after the other.
 #[derive(Debug)]
-pub struct Reply<'a> {
+pub(crate) struct Reply<'a> {
     out: &'a mut Vec<u8>,
     proto: Proto,
     /// Beyond this length, strings are no longer added.
@@ -29,17 +29,17 @@ fn one_line(text: &[u8]) -> Vec<u8> {
 }
 
 impl<'a> Reply<'a> {
-    pub fn new(out: &'a mut Vec<u8>, proto: Proto) -> Reply<'a> {
+    pub(crate) fn new(out: &'a mut Vec<u8>, proto: Proto) -> Reply<'a> {
         Reply { out, proto, limit: usize::MAX }
     }
 
     /// Limits what is written from now on to about `len` bytes; `None`: not at all.
-    pub fn limit(&mut self, len: Option<usize>) {
+    pub(crate) fn limit(&mut self, len: Option<usize>) {
         self.limit = len.map_or(usize::MAX, |len| self.out.len() + len);
     }
 
     /// Whether the limit is exceeded. The reply is incomplete then, and must be replaced.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.out.len() > self.limit
     }
 
@@ -48,26 +48,26 @@ impl<'a> Reply<'a> {
         self.limit.saturating_sub(self.out.len())
     }
 
-    pub fn proto(&self) -> Proto {
+    pub(crate) fn proto(&self) -> Proto {
         self.proto
     }
 
     /// Writes all further replies in this version.
-    pub fn set_proto(&mut self, proto: Proto) {
+    pub(crate) fn set_proto(&mut self, proto: Proto) {
         self.proto = proto;
     }
 
-    pub fn ok(&mut self) {
+    pub(crate) fn ok(&mut self) {
         self.out.extend_from_slice(b"+OK\r\n");
     }
 
     /// A status without line breaks.
-    pub fn simple(&mut self, text: &str) {
+    pub(crate) fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
     /// An error: a code in upper case, and what is wrong. Line breaks become spaces.
-    pub fn error(&mut self, text: &str) {
+    pub(crate) fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
@@ -81,12 +81,12 @@ impl<'a> Reply<'a> {
         self.line(b'+', &one_line(text));
     }
 
-    pub fn int(&mut self, number: i64) {
+    pub(crate) fn int(&mut self, number: i64) {
         self.number(b':', number);
     }
 
     /// A floating-point number, which RESP2 has as a string.
-    pub fn double(&mut self, number: f64) {
+    pub(crate) fn double(&mut self, number: f64) {
         let mut write = |text: &str| match self.proto {
             Proto::Three if !self.is_full() => self.line(b',', text.as_bytes()),
             _ => self.bulk(text.as_bytes()),
@@ -97,7 +97,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    pub fn bulk(&mut self, bytes: &[u8]) {
+    pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         if self.is_full() {
             return;
         }
@@ -113,12 +113,12 @@ impl<'a> Reply<'a> {
     }
 
     /// Several strings.
-    pub fn bulks<const N: usize>(&mut self, texts: [&str; N]) {
+    pub(crate) fn bulks<const N: usize>(&mut self, texts: [&str; N]) {
         texts.into_iter().for_each(|text| self.bulk(text.as_bytes()));
     }
 
     /// A truth value, which RESP2 has as a number.
-    pub fn boolean(&mut self, is_true: bool) {
+    pub(crate) fn boolean(&mut self, is_true: bool) {
         match self.proto {
             Proto::Two => self.int(is_true.into()),
             Proto::Three => self.line(b'#', if is_true { b"t" } else { b"f" }),
@@ -126,7 +126,7 @@ impl<'a> Reply<'a> {
     }
 
     /// An integer of any length. RESP2 has it as a string. Line breaks become spaces.
-    pub fn big_number(&mut self, digits: &[u8]) {
+    pub(crate) fn big_number(&mut self, digits: &[u8]) {
         match self.proto {
             Proto::Two => self.bulk(&one_line(digits)),
             Proto::Three => self.line(b'(', &one_line(digits)),
@@ -134,7 +134,7 @@ impl<'a> Reply<'a> {
     }
 
     /// A text for people that may have several lines.
-    pub fn verbatim(&mut self, text: &str) {
+    pub(crate) fn verbatim(&mut self, text: &str) {
         self.verbatim_bytes(text.as_bytes());
     }
 
@@ -152,7 +152,7 @@ impl<'a> Reply<'a> {
     }
 
     /// No value.
-    pub fn nil(&mut self) {
+    pub(crate) fn nil(&mut self) {
         self.out.extend_from_slice(match self.proto {
             Proto::Two => b"$-1\r\n",
             Proto::Three => b"_\r\n",
@@ -160,7 +160,7 @@ impl<'a> Reply<'a> {
     }
 
     /// No array.
-    pub fn nil_array(&mut self) {
+    pub(crate) fn nil_array(&mut self) {
         self.out.extend_from_slice(match self.proto {
             Proto::Two => b"*-1\r\n",
             Proto::Three => b"_\r\n",
@@ -169,7 +169,7 @@ impl<'a> Reply<'a> {
 
     /// A value or none.
     #[inline]
-    pub fn bulk_or_nil(&mut self, bytes: Option<&[u8]>) {
+    pub(crate) fn bulk_or_nil(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),
             None => self.nil(),
@@ -177,12 +177,12 @@ impl<'a> Reply<'a> {
     }
 
     /// Begins an array of `len` elements.
-    pub fn array(&mut self, len: usize) {
+    pub(crate) fn array(&mut self, len: usize) {
         self.number(b'*', len as i64);
     }
 
     /// Begins a map of `len` pairs.
-    pub fn map(&mut self, len: usize) {
+    pub(crate) fn map(&mut self, len: usize) {
         match self.proto {
             Proto::Two => self.array(2 * len),
             Proto::Three => self.number(b'%', len as i64),
@@ -190,17 +190,17 @@ impl<'a> Reply<'a> {
     }
 
     /// Begins a set of `len` elements.
-    pub fn set(&mut self, len: usize) {
+    pub(crate) fn set(&mut self, len: usize) {
         self.number(if self.proto == Proto::Two { b'*' } else { b'~' }, len as i64);
     }
 
     /// Begins a push message of `len` elements, which answers no request.
-    pub fn push(&mut self, len: usize) {
+    pub(crate) fn push(&mut self, len: usize) {
         self.number(if self.proto == Proto::Two { b'*' } else { b'>' }, len as i64);
     }
 
     /// Puts something in front of all that follows the first `at` bytes, such as a length that was not known.
-    pub fn prepend(&mut self, at: usize, write: impl FnOnce(&mut Reply<'_>)) {
+    pub(crate) fn prepend(&mut self, at: usize, write: impl FnOnce(&mut Reply<'_>)) {
         let end = self.out.len();
         write(self);
         let added = self.out.len() - end;
@@ -209,7 +209,7 @@ impl<'a> Reply<'a> {
 
     /// Adds encoded replies.
     #[inline]
-    pub fn raw(&mut self, bytes: &[u8]) {
+    pub(crate) fn raw(&mut self, bytes: &[u8]) {
         // With room for a line end, which would otherwise double the buffer.
         let len = bytes.len() + 2;
         if len > self.out.capacity() - self.out.len() {
@@ -220,12 +220,12 @@ impl<'a> Reply<'a> {
     }
 
     /// Bytes that wait to be sent.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.out.len()
     }
 
     /// Removes everything after the first `len` bytes.
-    pub fn truncate(&mut self, len: usize) {
+    pub(crate) fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }
 

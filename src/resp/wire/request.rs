@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use crate::node::error::VALUE_SETTING;
+use crate::error::VALUE_SETTING;
 
 /// The most arguments of a request. Their ranges take 128 MiB of the memory for requests.
 const ARGS_MAX: i64 = 1 << 23;
@@ -70,7 +70,6 @@ pub struct Args<'a> {
 
 impl<'a> Args<'a> {
     /// Their number, including the name of the command.
-    #[expect(clippy::len_without_is_empty, reason = "a request has a name")]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
@@ -103,7 +102,7 @@ impl<'a> Args<'a> {
 
 /// Whether a word equals `name`. Case does not matter.
 #[inline]
-pub fn is(word: &[u8], name: &str) -> bool {
+pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
@@ -118,14 +117,14 @@ impl std::ops::Index<usize> for Args<'_> {
 
 /// Arguments that outlive the buffer in which they arrived.
 #[derive(Clone, Debug, Default)]
-pub struct OwnedArgs {
+pub(crate) struct OwnedArgs {
     bytes: Vec<u8>,
     ranges: Vec<(usize, usize)>,
 }
 
 impl OwnedArgs {
     /// Copies the arguments.
-    pub fn of(args: Args<'_>) -> OwnedArgs {
+    pub(crate) fn of(args: Args<'_>) -> OwnedArgs {
         let mut owned =
             OwnedArgs { bytes: Vec::with_capacity(args.bytes()), ranges: Vec::with_capacity(args.len()) };
         args.iter().for_each(|arg| owned.push(arg));
@@ -150,7 +149,7 @@ impl OwnedArgs {
     }
 
     /// The arguments.
-    pub fn args(&self) -> Args<'_> {
+    pub(crate) fn args(&self) -> Args<'_> {
         Args { bytes: &self.bytes, ranges: &self.ranges }
     }
 }

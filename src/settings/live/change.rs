@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 
 use super::ROWS;
 use crate::{
+    error::{Error, Result},
     node::{
         Node,
         access::Caller,
-        error::{Error, Result},
         key_rules::{RulesChange, STORED_APART},
         set_settings::Values,
     },
@@ -45,32 +45,32 @@ impl NodeChange {
 
 impl Change {
     /// Adds a parameter of `CONFIG SET`. `None` if no live setting has that name.
-    pub fn add_parameter(&mut self, node: &Node, name: &[u8], text: &str) -> Option<Result<()>> {
+    pub(crate) fn add_parameter(&mut self, node: &Node, name: &[u8], text: &str) -> Option<Result<()>> {
         ROWS.iter().find_map(|row| row.add_parameter(node, name, text, self))
     }
 
     /// Adds a field of `PATCH /v1/config`. `None` if no live setting has that name.
-    pub fn add_field(&mut self, node: &Node, name: &str, value: &Value) -> Option<Result<()>> {
+    pub(crate) fn add_field(&mut self, node: &Node, name: &str, value: &Value) -> Option<Result<()>> {
         ROWS.iter().find_map(|row| row.add_field(node, name, value, self))
     }
 
     /// The setting that may still be refused, so that a request must change nothing else.
-    pub fn refusable(&self) -> Option<&'static str> {
+    pub(crate) fn refusable(&self) -> Option<&'static str> {
         self.node.iter().find(|change| change.may_refuse).map(|change| change.flag)
     }
 
     /// Whether it has settings of the cluster together with others. `has_more`: the request also stores something else.
-    pub fn mixes_scopes(&self, has_more: bool) -> bool {
+    pub(crate) fn mixes_scopes(&self, has_more: bool) -> bool {
         !self.cluster.is_empty() && (has_more || !self.node.is_empty() || self.set != Values::default())
     }
 
     /// Whether it has new letters of `notify-keyspace-events`.
-    pub fn has_notifications(&self) -> bool {
+    pub(crate) fn has_notifications(&self) -> bool {
         self.set.notifications.is_some()
     }
 
     /// Applies an operator's request. The primary that stores a value checks the `caller`.
-    pub async fn apply(self, node: &Node, by: &str, caller: Option<Caller>) -> Result<()> {
+    pub(crate) async fn apply(self, node: &Node, by: &str, caller: Option<Caller>) -> Result<()> {
         if self.mixes_scopes(false) {
             return Err(Error::invalid(STORED_APART));
         }

@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::change::{Change, NodeChange};
 use crate::{
-    node::{Node, error::Result, key_rules::RulesChange, set_settings::Values},
+    error::Result,
+    node::{Node, key_rules::RulesChange, set_settings::Values},
     settings::Config,
 };
 
@@ -34,29 +35,29 @@ pub(super) struct Row<T> {
 }
 
 impl<T: Debug + Send + 'static> Row<T> {
-    pub fn new(flag: &'static str, scope: Scope<T>) -> Row<T> {
+    pub(super) fn new(flag: &'static str, scope: Scope<T>) -> Row<T> {
         Row { flag, scope, may_refuse: false, file: |_, _| None, redis: Vec::new(), http: None }
     }
 
     /// Marks a setting whose value cannot be checked before it is applied.
-    pub fn may_refuse(self) -> Row<T> {
+    pub(super) fn may_refuse(self) -> Row<T> {
         Row { may_refuse: true, ..self }
     }
 
-    pub fn file(self, take: fn(&Node, &mut Config) -> Option<T>) -> Row<T> {
+    pub(super) fn file(self, take: fn(&Node, &mut Config) -> Option<T>) -> Row<T> {
         Row { file: take, ..self }
     }
 
-    pub fn redis(mut self, parameter: &'static str, parse: Parse<str, T>) -> Row<T> {
+    pub(super) fn redis(mut self, parameter: &'static str, parse: Parse<str, T>) -> Row<T> {
         self.redis.push((parameter, parse));
         self
     }
 
-    pub fn http(self, field: &'static str, example: Value, parse: Parse<Value, T>) -> Row<T> {
+    pub(super) fn http(self, field: &'static str, example: Value, parse: Parse<Value, T>) -> Row<T> {
         Row { http: Some((field, example, parse)), ..self }
     }
 
-    pub fn boxed(self) -> Box<dyn AnyRow> {
+    pub(super) fn boxed(self) -> Box<dyn AnyRow> {
         Box::new(self)
     }
 

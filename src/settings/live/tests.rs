@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use clap::Command;
-use emberkeep_storage::{Components, OpenOptions};
+use emberkeep_storage::{Components, internal::OpenOptions};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -86,7 +86,10 @@ async fn a_refused_reload_changes_nothing() {
     let mut next = config(&server.dir, "--max-resident=8MiB --rate-limit=7 --eviction=lru");
     next.tier.as_mut().unwrap().max_resident = 1;
     reload(&server.node, &server.last, &next).await.unwrap_err();
-    assert_eq!((server.node.access().rate_limit(), server.node.eviction()), (None, Eviction::NoEviction));
+    assert_eq!(
+        (server.node.access().rate_limit(), server.node.storage().eviction()),
+        (None, Eviction::NoEviction)
+    );
 }
 
 #[tokio::test]
@@ -96,7 +99,7 @@ async fn live_flags_need_no_restart() {
                 --fsync-interval=20ms --checkpoint-interval=none --rate-limit=7 --log-level=warn --never-evict=a: \
                 --max-key-size=8KiB --max-value-size=32MiB";
     assert!(!server.reload(live).await);
-    let (stats, tier) = (server.node.stats(), server.node.storage().tier_stats().unwrap());
+    let (stats, tier) = (server.node.storage().stats(), server.node.storage().tier_stats().unwrap());
     assert_eq!((stats.max_bytes, stats.max_items, tier.max_resident), (Some(64 << 20), Some(7), 9 << 20));
     assert!(server.reload(&format!("{live} --notify-keyspace-events=Ex")).await);
 }

@@ -12,7 +12,8 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use emberkeep_storage::{
-    Clock, DataSet, Lsn, PointInTime, Position, SnapshotCopy, Span, SystemClock, UnixMillis,
+    Clock, Lsn, UnixMillis,
+    internal::{DataSet, PointInTime, Position, SnapshotCopy, Span, SystemClock},
 };
 use tokio::runtime::Runtime;
 
@@ -25,10 +26,8 @@ use super::{
     writer::{Shelf, Writer},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        replication::show_id,
-    },
+    error::{Code, Error, Result},
+    node::replication::show_id,
     placement::{FIRST, Map},
 };
 
@@ -50,7 +49,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub async fn open(url: &str) -> Result<Bucket> {
+    pub(super) async fn open(url: &str) -> Result<Bucket> {
         let store = Store::open(url)?;
         let (bytes, version) = store.get(catalog::NAME, catalog::LEN_MAX).await?.unzip();
         let catalog = bytes.map(|bytes| Catalog::decode(&bytes, url)).transpose()?.unwrap_or_default();
@@ -58,7 +57,7 @@ impl Bucket {
     }
 
     /// Refuses to mix in a backup of another data set or cluster.
-    pub fn claim(&mut self, of: &str, is_cluster: bool) -> Result<()> {
+    pub(super) fn claim(&mut self, of: &str, is_cluster: bool) -> Result<()> {
         self.catalog.claim(of, is_cluster, &self.store.url)
     }
 
@@ -315,7 +314,7 @@ impl Destination for Bucket {
 pub(super) struct Reading(Bucket, Runtime);
 
 impl Reading {
-    pub fn open(url: &str) -> Result<Reading> {
+    pub(super) fn open(url: &str) -> Result<Reading> {
         let runtime = crate::tool::runtime()?;
         let bucket = runtime.block_on(Bucket::open(url))?;
         if bucket.version.is_none() {

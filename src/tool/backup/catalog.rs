@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_storage::{Lsn, PointInTime, Span, UnixMillis};
+use emberkeep_storage::{
+    Lsn, UnixMillis,
+    internal::{PointInTime, Span},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    node::{
-        clock_lag::ClockLag,
-        date::time,
-        error::{Code, Error, Result},
-    },
+    date::time,
+    error::{Code, Error, Result},
+    node::clock_lag::ClockLag,
     placement::Map,
 };
 
@@ -97,22 +98,22 @@ pub(super) fn usable(generations: &[Generation]) -> impl Iterator<Item = (Span, 
 
 impl Generation {
     /// The last frame of this generation.
-    pub fn last(&self) -> u64 {
+    pub(super) fn last(&self) -> u64 {
         self.chunks.last().map_or(self.begin, |chunk| chunk.last)
     }
 
     /// The names of the log objects, in order.
-    pub fn log_names(&self) -> impl Iterator<Item = String> {
+    pub(super) fn log_names(&self) -> impl Iterator<Item = String> {
         let after = [self.begin].into_iter().chain(self.chunks.iter().map(|chunk| chunk.last));
         after.zip(&self.chunks).map(|(after, chunk)| format!("log-{after}-{}", chunk.last))
     }
 
-    pub fn log_bytes(&self) -> u64 {
+    pub(super) fn log_bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.bytes).sum()
     }
 
     /// The restorable span. `None` until the log covers the snapshot.
-    pub fn span(&self) -> Option<Span> {
+    pub(super) fn span(&self) -> Option<Span> {
         let (last, to) = (self.last(), self.chunks.last().map_or(self.first_at, |chunk| chunk.at));
         let (from, to) = (UnixMillis(self.first_at), UnixMillis(to.max(self.first_at)));
         (last >= self.first).then_some(Span { first: Lsn(self.first), from, last: Lsn(last), to })
@@ -138,7 +139,7 @@ impl Default for Catalog {
 }
 
 impl Catalog {
-    pub fn decode(bytes: &[u8], place: &str) -> Result<Catalog> {
+    pub(super) fn decode(bytes: &[u8], place: &str) -> Result<Catalog> {
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,
@@ -171,7 +172,7 @@ impl Catalog {
         }
     }
 
-    pub fn encode(&self) -> Result<Vec<u8>> {
+    pub(super) fn encode(&self) -> Result<Vec<u8>> {
         let mut bytes = serde_json::to_vec(self).expect("names and numbers are valid JSON");
         bytes.push(b'\n');
         bytes.extend(format!("{:08x}\n", crc32fast::hash(&bytes)).bytes());
@@ -184,7 +185,7 @@ impl Catalog {
     }
 
     /// Records what this is a backup of. Refuses another data set or cluster.
-    pub fn claim(&mut self, of: &str, is_cluster: bool, place: &str) -> Result<()> {
+    pub(super) fn claim(&mut self, of: &str, is_cluster: bool, place: &str) -> Result<()> {
         if self.alone_until.is_some() && !is_cluster {
             return Err(Error::new(
                 Code::Fork,
@@ -201,7 +202,7 @@ impl Catalog {
     }
 
     /// Adds a backup, and drops the points before `forget_before` but for the last one.
-    pub fn add(&mut self, at: UnixMillis, point: Option<(Point, Map)>, forget_before: UnixMillis) {
+    pub(super) fn add(&mut self, at: UnixMillis, point: Option<(Point, Map)>, forget_before: UnixMillis) {
         self.current_at = self.current_at.max(at.0);
         if let Some((point, map)) = point {
             self.maps.insert(point.epoch, map);
@@ -212,31 +213,31 @@ impl Catalog {
         self.maps.retain(|epoch, _| self.points.iter().any(|point| point.epoch == *epoch));
     }
 
-    pub fn clock_lag(&self, set: u16) -> ClockLag {
+    pub(super) fn clock_lag(&self, set: u16) -> ClockLag {
         self.clock_lags.get(&set).copied().unwrap_or_default()
     }
 
-    pub fn note_format(&mut self, set: u16, version: u16, at: Lsn) {
+    pub(super) fn note_format(&mut self, set: u16, version: u16, at: Lsn) {
         self.formats.entry(set).or_default().entry(version).or_insert(at.0);
     }
 
     /// The format version that a set had at this frame, if one was recorded.
-    pub fn format(&self, set: u16, at: Lsn) -> Option<u16> {
+    pub(super) fn format(&self, set: u16, at: Lsn) -> Option<u16> {
         self.formats.get(&set)?.iter().rfind(|(_, since)| **since <= at.0).map(|(version, _)| *version)
     }
 
-    pub fn note_clock_lag(&mut self, set: u16, lag: ClockLag) {
+    pub(super) fn note_clock_lag(&mut self, set: u16, lag: ClockLag) {
         self.clock_lags.insert(set, lag);
         self.clock_lags.retain(|_, lag| !lag.is_zero());
     }
 
     /// [`current_at`](Self::current_at) as a time of the log of a set.
-    pub fn current_in_log(&self, set: u16) -> UnixMillis {
+    pub(super) fn current_in_log(&self, set: u16) -> UnixMillis {
         self.clock_lag(set).to_log(UnixMillis(self.current_at))
     }
 
     /// Converts the spans of a set from log time to system time.
-    pub fn by_system_clock(&self, set: u16, spans: &[Span]) -> Vec<Span> {
+    pub(super) fn by_system_clock(&self, set: u16, spans: &[Span]) -> Vec<Span> {
         let lag = self.clock_lag(set);
         spans
             .iter()
@@ -245,16 +246,16 @@ impl Catalog {
     }
 
     /// The oldest frame of a set that a point needs.
-    pub fn needs(&self, set: u16) -> Option<Lsn> {
+    pub(super) fn needs(&self, set: u16) -> Option<Lsn> {
         self.points.iter().find_map(|point| point.ends.get(&set)).copied().map(Lsn)
     }
 
-    pub fn times(&self) -> Vec<UnixMillis> {
+    pub(super) fn times(&self) -> Vec<UnixMillis> {
         self.points.iter().map(|point| UnixMillis(point.at)).collect()
     }
 
     /// The point of a cluster to restore. `None`: there was no cluster at that moment.
-    pub fn point(&self, at: PointInTime) -> Result<Option<(&Point, &Map)>> {
+    pub(super) fn point(&self, at: PointInTime) -> Result<Option<(&Point, &Map)>> {
         let Some(alone_until) = self.alone_until else { return Ok(None) };
         let point = match at {
             PointInTime::Last => self.points.last(),
@@ -287,7 +288,7 @@ impl Catalog {
 }
 
 /// Formats a span for display.
-pub fn show_span(span: &Span) -> String {
+pub(crate) fn show_span(span: &Span) -> String {
     format!("{} to {} (lsn {} to {})", time(span.from), time(span.to), span.first, span.last)
 }
 

@@ -10,8 +10,11 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Clock, Span, SystemClock, UnixMillis};
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::{
+    Clock, UnixMillis,
+    internal::{Span, SystemClock},
+};
 use futures_util::future::{join_all, select_ok, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,7 +24,7 @@ use super::{
     source::{Source, peer},
 };
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     placement::{FIRST, Map},
 };
 

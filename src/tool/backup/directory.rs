@@ -11,8 +11,11 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Archive, Components, ErrorKind, Lsn, PointInTime, Position, SnapshotCopy, Span, UnixMillis, holds_data,
-    vfs::{DirLock, Vfs as _, os::OsVfs},
+    Components, ErrorKind, Lsn, UnixMillis,
+    internal::{
+        Archive, PointInTime, Position, SnapshotCopy, Span, holds_data,
+        vfs::{DirLock, Vfs as _, os::OsVfs},
+    },
 };
 
 use super::{
@@ -23,11 +26,9 @@ use super::{
     writer::{Shelf, set_dir},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        export::NewFile,
-        replication::show_id,
-    },
+    error::{Code, Error, Result},
+    export::NewFile,
+    node::replication::show_id,
     placement::{FIRST, Map},
     tool::{create_dir, create_parents},
 };
@@ -48,7 +49,7 @@ pub(super) struct Directory {
 
 impl Directory {
     /// Opens a backup to read it.
-    pub fn read(dir: &Path) -> Result<Directory> {
+    pub(super) fn read(dir: &Path) -> Result<Directory> {
         let catalog = read_catalog(dir)?;
         let first_is_root = holds_data(&OsVfs, dir).map_err(Error::from_engine)? || catalog.of.is_none();
         Ok(Directory {
@@ -62,7 +63,7 @@ impl Directory {
     }
 
     /// Opens or creates the backup of one server or set.
-    pub fn for_one(dir: &Path) -> Result<Directory> {
+    pub(super) fn for_one(dir: &Path) -> Result<Directory> {
         create_parents(dir).map_err(|e| unwritable(dir, &e))?;
         let directory = Directory::read(dir)?;
         if directory.catalog.of.is_some() {
@@ -75,7 +76,7 @@ impl Directory {
     }
 
     /// Opens or creates the backup of a cluster. `None`: it holds one set, which is not the first one, and can take only that.
-    pub fn for_cluster(dir: &Path, cluster: &str) -> Result<Option<Directory>> {
+    pub(super) fn for_cluster(dir: &Path, cluster: &str) -> Result<Option<Directory>> {
         create_dir(dir).map_err(|e| unwritable(dir, &e))?;
         let mut directory = Directory::read(dir)?;
         directory.first_is_root = holds_data(&OsVfs, dir).map_err(Error::from_engine)?;
@@ -104,7 +105,7 @@ impl Directory {
         directory.save().map(|()| Some(directory))
     }
 
-    pub fn close(self) -> Result<()> {
+    pub(super) fn close(self) -> Result<()> {
         self.archives.into_values().try_for_each(Archive::close).map_err(Error::from_engine)
     }
 

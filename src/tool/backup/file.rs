@@ -23,26 +23,24 @@ use std::{
     fs::{self, File},
     io::{self, Read, Write},
     path::Path,
-    time::Duration,
 };
 
-use emberkeep_client::{Address, PeerKey, input};
+use emberkeep_client::internal::input;
 use emberkeep_storage::{
-    DataSet, Lsn, PointInTime, Position, SnapshotCopy, UnixMillis, limits::VALUE_LEN_MAX,
+    Lsn, UnixMillis,
+    internal::{DataSet, PointInTime, Position, SnapshotCopy, limits::VALUE_LEN_MAX},
 };
 
 use super::{
     catalog::Point,
     copy::{Destination, Job, Outcome},
-    progress::{Progress, only_bytes},
+    progress::Progress,
     source::Source,
     writer::{Writer, Written, no_cluster, set_dir},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        export::NewFile,
-    },
+    error::{Code, Error, Result},
+    export::NewFile,
     placement::{FIRST, Map},
     tool::new_file,
 };
@@ -65,17 +63,6 @@ const END: u8 = 5;
 const SET: u8 = 6;
 const POINT: u8 = 7;
 const FORMAT: u8 = 8;
-
-/// Writes the data of a node, as it is now, into one new file. Returns its length.
-///
-/// # Errors
-/// As [`back_up`](super::back_up); `Io` if the file cannot be written. Then a file of that name does not exist, or is
-/// unchanged.
-pub async fn pack(node: &Address, key: Option<PeerKey>, path: &Path, progress: &dyn Fn(u64)) -> Result<u64> {
-    let job = Job { node: node.clone(), key, keep: Duration::ZERO, one_set: true };
-    let (outcome, len) = job.to_file(path, &Progress::new(&only_bytes(progress))).await?;
-    outcome.doubt.map_or(Ok(len), |why| Err(Error::new(Code::Behind, why)))
-}
 
 impl Job {
     /// Backs up into one new file. Also returns its length.

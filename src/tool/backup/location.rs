@@ -8,7 +8,7 @@ use super::{
     directory::Directory,
     progress::Progress,
 };
-use crate::node::error::{Error, Result};
+use crate::error::{Error, Result};
 
 /// Where a backup is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl fmt::Display for Location {
 
 impl Job {
     /// Backs up into a directory or a bucket.
-    pub async fn to(&self, location: &Location, progress: &Progress<'_>) -> Result<Outcome> {
+    pub(crate) async fn to(&self, location: &Location, progress: &Progress<'_>) -> Result<Outcome> {
         let source = self.find_current().await?;
         let cluster = self.cluster_of(&source).map(|map| map.cluster.clone());
         match location {

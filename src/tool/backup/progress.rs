@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::BTreeMap};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 
 use crate::{
@@ -17,8 +17,8 @@ use crate::{
 pub(crate) enum Event<'a> {
     /// A stage begins, with its size in bytes if that is known.
     Stage(&'a str, Option<u64>),
-    /// The progress within the stage, and the total of copied bytes.
-    At { stage: u64, all: u64 },
+    /// The progress within the stage.
+    At(u64),
     /// Something has failed, and is tried again.
     Retry(&'a str),
 }
@@ -33,7 +33,7 @@ pub(crate) struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    pub fn new(report: &'a dyn Fn(Event<'_>)) -> Progress<'a> {
+    pub(crate) fn new(report: &'a dyn Fn(Event<'_>)) -> Progress<'a> {
         Progress {
             stage: Cell::new(0),
             stage_total: Cell::new(None),
@@ -44,7 +44,7 @@ impl<'a> Progress<'a> {
     }
 
     /// The bytes that were copied.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.all.get()
     }
 
@@ -73,7 +73,7 @@ impl<'a> Progress<'a> {
         self.stage.set(stage);
         let left = self.stage_total.get().map(|total| total.saturating_sub(stage));
         self.leases.report(|backup| (backup.done, backup.left) = (self.all.get(), left));
-        (self.report)(Event::At { stage, all: self.all.get() });
+        (self.report)(Event::At(stage));
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) struct Leases(Mutex<BTreeMap<u16, (Address, Lease)>>);
 
 impl Leases {
     /// Keeps the log of a set on this node, instead of an earlier source.
-    pub fn keep_log(&self, set: u16, source: Peer) {
+    pub(super) fn keep_log(&self, set: u16, source: Peer) {
         let (mut leases, node) = (self.0.lock(), source.address().clone());
         if leases.get(&set).is_none_or(|(known, _)| *known != node) {
             let terms = Terms { backup: Some(BackupProgress::default()), ..Terms::default() };
@@ -91,14 +91,14 @@ impl Leases {
         }
     }
 
-    pub fn keep_snapshot(&self, node: &Address, begin: Lsn) {
+    pub(super) fn keep_snapshot(&self, node: &Address, begin: Lsn) {
         for (_, lease) in self.0.lock().values().filter(|(known, _)| known == node) {
             lease.change(|terms| terms.snapshot = Some(begin));
         }
     }
 
     /// Reports progress that moves no bytes.
-    pub fn step(&self) {
+    pub(super) fn step(&self) {
         self.report(|backup| backup.steps += 1);
     }
 
@@ -108,16 +108,7 @@ impl Leases {
         }
     }
 
-    pub fn end(&self) {
+    pub(super) fn end(&self) {
         std::mem::take(&mut *self.0.lock()).into_values().for_each(|(_, lease)| lease.end());
-    }
-}
-
-/// Adapts a callback that takes only the total of copied bytes.
-pub(super) fn only_bytes(progress: &dyn Fn(u64)) -> impl Fn(Event<'_>) {
-    move |event| {
-        if let Event::At { all, .. } = event {
-            progress(all);
-        }
     }
 }

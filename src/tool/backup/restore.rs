@@ -9,8 +9,10 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Archive, Components, Lsn, PointInTime, Position, UnixMillis, format::file_name::MANIFESTS,
-    offline::LOST_AND_FOUND, vfs::os::OsVfs,
+    Components, Lsn, UnixMillis,
+    internal::{
+        Archive, PointInTime, Position, format::file_name::MANIFESTS, offline::LOST_AND_FOUND, vfs::os::OsVfs,
+    },
 };
 
 use super::{
@@ -22,10 +24,8 @@ use super::{
     writer::{Shelf, Written, no_cluster, set_dir},
 };
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        role::{origin::Origin, restored},
-    },
+    error::{Code, Error, Result},
+    node::role::{origin::Origin, restored},
     placement::FIRST,
     tool::{create_dir, dir_of},
 };

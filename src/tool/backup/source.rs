@@ -3,8 +3,11 @@
 use std::{task::Poll, time::Duration};
 
 use bytes::Bytes;
-use emberkeep_client::{Address, PeerKey};
-use emberkeep_storage::{Clock, DataSet, Lsn, Position, SnapshotCopy, SystemClock, UnixMillis};
+use emberkeep_client::internal::{Address, PeerKey};
+use emberkeep_storage::{
+    Clock, Lsn, UnixMillis,
+    internal::{DataSet, Position, SnapshotCopy, SystemClock},
+};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::{
@@ -14,10 +17,8 @@ use tokio::{
 
 use super::progress::Progress;
 use crate::{
-    node::{
-        clock_lag::ClockLag,
-        error::{Code, Error, Result},
-    },
+    error::{Code, Error, Result},
+    node::clock_lag::ClockLag,
     replication::{
         follower::{Refusal, Status, last_in_common},
         peer::{NoReply, Peer, Records},
@@ -51,7 +52,7 @@ pub(super) fn peer(node: Address, key: Option<&PeerKey>) -> Peer {
 }
 
 impl Source {
-    pub async fn find(node: &Address, key: Option<&PeerKey>) -> Result<Source> {
+    pub(super) async fn find(node: &Address, key: Option<&PeerKey>) -> Result<Source> {
         let (peer, asked_at) = (peer(node.clone(), key), SystemClock.wall());
         let (status, more) =
             peer.status_for_backup::<ForBackup>().await.map_err(|no_reply| error(node, no_reply))?;
@@ -61,23 +62,23 @@ impl Source {
         Ok(Source { peer, status, more, until, current_at, clock_lag })
     }
 
-    pub fn address(&self) -> &Address {
+    pub(super) fn address(&self) -> &Address {
         self.peer.address()
     }
 
-    pub fn data_set(&self) -> Result<DataSet> {
+    pub(super) fn data_set(&self) -> Result<DataSet> {
         self.status.data_set().map_err(Error::invalid)
     }
 
     /// The other nodes with the same data, as far as this node knows them.
-    pub fn relatives(&self) -> Vec<Address> {
+    pub(super) fn relatives(&self) -> Vec<Address> {
         let primary =
             self.status.primary.iter().filter_map(|name| Address::named(name, self.address().host()).ok());
         self.status.members.iter().filter_map(|member| member.parse().ok()).chain(primary).collect()
     }
 
     /// Refuses a node that lacks writes of a backup, which ends at `has`. A node that has more checks the position itself.
-    pub fn check_history(&self, has: Position, runs: &[([u8; 16], Lsn)]) -> Result<()> {
+    pub(super) fn check_history(&self, has: Position, runs: &[([u8; 16], Lsn)]) -> Result<()> {
         let (its, node) = (position(&self.status)?, self.address());
         if has.lsn < its.lsn || has == its {
             return Ok(());
@@ -95,7 +96,11 @@ impl Source {
 
     /// The description of a snapshot that is newer than `after`, and the last frame of the log that a restore needs with it: a
     /// snapshot contains some of the writes that were made while it was taken. Waits as long as the node is taking one.
-    pub async fn snapshot(&self, after: Lsn, progress: &Progress<'_>) -> Result<Option<(Vec<u8>, Lsn)>> {
+    pub(super) async fn snapshot(
+        &self,
+        after: Lsn,
+        progress: &Progress<'_>,
+    ) -> Result<Option<(Vec<u8>, Lsn)>> {
         progress.stage(&format!("waiting for a snapshot of {}", self.address()), None);
         let mut steps = self.more.snapshot_steps;
         loop {
@@ -132,12 +137,12 @@ impl Source {
     }
 
     /// A file of a snapshot, from this byte on.
-    pub async fn file(&self, snapshot: Lsn, file: usize, from: u64) -> Result<FileParts> {
+    pub(super) async fn file(&self, snapshot: Lsn, file: usize, from: u64) -> Result<FileParts> {
         self.peer.file(snapshot, file, from).await.map(FileParts).map_err(|e| self.failed(e))
     }
 
     /// The log after a position. `None` if the node has pruned it.
-    pub async fn log(&self, after: Position) -> Result<Option<Log>> {
+    pub(super) async fn log(&self, after: Position) -> Result<Option<Log>> {
         match self.peer.log(after, None).await {
             Err(NoReply::Refused(Refusal::TooOld)) => Ok(None),
             Err(no_reply) => Err(self.failed(no_reply)),
@@ -152,7 +157,7 @@ impl Source {
     }
 
     /// Waits while a repair makes progress. With much data it takes longer than all retries.
-    pub async fn wait_for_repair(&self) {
+    pub(super) async fn wait_for_repair(&self) {
         let (mut is_damaged, mut written, mut advanced_at) = (self.more.is_damaged, 0, Instant::now());
         while is_damaged && advanced_at.elapsed() < SILENCE_MAX {
             sleep(SNAPSHOT_POLL).await;
@@ -164,12 +169,12 @@ impl Source {
         }
     }
 
-    pub fn failed(&self, no_reply: NoReply) -> Error {
+    pub(super) fn failed(&self, no_reply: NoReply) -> Error {
         error(self.address(), no_reply)
     }
 
     /// The error for log that was pruned while it was needed.
-    pub fn too_late(&self) -> Error {
+    pub(super) fn too_late(&self) -> Error {
         self.failed(NoReply::Refused(Refusal::TooOld))
     }
 }
@@ -200,7 +205,7 @@ pub(super) struct FileParts(Incoming);
 
 impl FileParts {
     /// The next bytes, or `None` at the end of the file.
-    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>> {
         let failed =
             |why: String| Error::new(Code::Io, format!("a file of the snapshot did not arrive: {why}"));
         let part = timeout(SILENCE_MAX, self.0.frame())
@@ -230,7 +235,7 @@ pub(super) struct Frames<'a> {
 impl Log {
     /// About `gather_len` bytes of the next frames, up to exactly `until`, which must be the same in all calls. `None` when it is
     /// reached.
-    pub async fn next(
+    pub(super) async fn next(
         &mut self,
         until: Lsn,
         gather_len: usize,

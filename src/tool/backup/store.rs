@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use bytes::Bytes;
-use emberkeep_storage::{UnixMillis, limits::VALUE_LEN_MAX};
+use emberkeep_storage::{UnixMillis, internal::limits::VALUE_LEN_MAX};
 use futures_util::TryStreamExt as _;
 pub(super) use object_store::UpdateVersion as Version;
 use object_store::{
@@ -12,7 +12,7 @@ use object_store::{
     path::Path as Name,
 };
 
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 /// The maximum size of an object: the longest value, plus the frames that were batched with it.
 const OBJECT_LEN_MAX: u64 = VALUE_LEN_MAX as u64 + (16 << 20);
@@ -25,7 +25,7 @@ pub(super) struct Store {
 
 impl Store {
     /// Opens a store. The endpoint, region and credentials come from the AWS environment variables.
-    pub fn open(url: &str) -> Result<Store> {
+    pub(super) fn open(url: &str) -> Result<Store> {
         let rest = url.strip_prefix("s3://").unwrap_or(url);
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let invalid = |why: &dyn std::fmt::Display| Error::invalid(format!("cannot use {url}: {why}"));
@@ -39,7 +39,7 @@ impl Store {
         ];
         let lacks_credentials = sources.iter().all(|key| builder.get_config_value(key).is_none());
         // The library would ignore the profile, and use the role of the machine.
-        if lacks_credentials && emberkeep_client::input::variable("AWS_PROFILE").is_some() {
+        if lacks_credentials && emberkeep_client::internal::input::variable("AWS_PROFILE").is_some() {
             return Err(invalid(
                 &"AWS_PROFILE is not supported: set the variables that `aws configure export-credentials --format env` prints",
             ));
@@ -82,12 +82,12 @@ impl Store {
         }
     }
 
-    pub fn damaged(&self, path: &str, why: &str) -> Error {
+    pub(super) fn damaged(&self, path: &str, why: &str) -> Error {
         Error::new(Code::CorruptRecord, format!("the backup is damaged, object={}/{path}: {why}", self.url))
     }
 
     /// Fetches the raw bytes of an object, and its version.
-    pub async fn get(&self, path: &str, len_max: u64) -> Result<Option<(Bytes, Version)>> {
+    pub(super) async fn get(&self, path: &str, len_max: u64) -> Result<Option<(Bytes, Version)>> {
         let found = match self.s3.get(&self.name(path)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             found => found.map_err(|e| self.failed(e))?,
@@ -103,7 +103,7 @@ impl Store {
     }
 
     /// Reads an object that [`write`](Self::write) has stored.
-    pub async fn read(&self, path: &str) -> Result<Vec<u8>> {
+    pub(super) async fn read(&self, path: &str) -> Result<Vec<u8>> {
         let (packed, _) =
             self.get(path, 2 * OBJECT_LEN_MAX).await?.ok_or_else(|| self.damaged(path, "it is missing"))?;
         let mut bytes = Vec::new();
@@ -113,7 +113,7 @@ impl Store {
     }
 
     /// Stores an object, compressed and with a checksum.
-    pub async fn write(&self, path: &str, bytes: &[u8]) -> Result<()> {
+    pub(super) async fn write(&self, path: &str, bytes: &[u8]) -> Result<()> {
         let compress = || {
             let mut zstd = zstd::bulk::Compressor::new(1)?;
             zstd.include_checksum(true)?;
@@ -124,7 +124,7 @@ impl Store {
     }
 
     /// Stores an object as it is, unless it has changed since it had the version `read`, or was missing.
-    pub async fn replace(&self, path: &str, bytes: Vec<u8>, read: Option<Version>) -> Result<Version> {
+    pub(super) async fn replace(&self, path: &str, bytes: Vec<u8>, read: Option<Version>) -> Result<Version> {
         let (name, bytes, mode) =
             (self.name(path), Bytes::from(bytes), read.map_or(PutMode::Create, PutMode::Update));
         let stored = match self.s3.put_opts(&name, bytes.clone().into(), mode.into()).await {
@@ -144,7 +144,7 @@ impl Store {
     }
 
     /// The paths below a folder, and when they were written.
-    pub async fn list(&self, folder: &str) -> Result<Vec<(String, UnixMillis)>> {
+    pub(super) async fn list(&self, folder: &str) -> Result<Vec<(String, UnixMillis)>> {
         let listed = |object: ObjectMeta| {
             let path: Name = object.location.parts().skip(self.prefix.parts().count()).collect();
             (
@@ -155,7 +155,7 @@ impl Store {
         self.s3.list(Some(&self.name(folder))).map_ok(listed).try_collect().await.map_err(|e| self.failed(e))
     }
 
-    pub async fn delete(&self, path: &str) -> Result<()> {
+    pub(super) async fn delete(&self, path: &str) -> Result<()> {
         self.s3.delete(&self.name(path)).await.map_err(|e| self.failed(e))
     }
 }

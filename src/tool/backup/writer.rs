@@ -2,11 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use emberkeep_storage::{Archive, Components, DataSet, PointInTime, Position, SnapshotCopy, UnixMillis};
+use emberkeep_storage::{
+    Components, UnixMillis,
+    internal::{Archive, DataSet, PointInTime, Position, SnapshotCopy},
+};
 
 use super::{catalog::Catalog, progress::Progress};
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     placement::Map,
 };
 
@@ -43,22 +46,22 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(to: &Path, of: DataSet, progress: &'a Progress<'a>) -> Result<Writer<'a>> {
+    pub(super) fn new(to: &Path, of: DataSet, progress: &'a Progress<'a>) -> Result<Writer<'a>> {
         let archive = Components::os().and_then(|components| Archive::open(to, components, Some(of)));
         Ok(Writer { archive: archive.map_err(Error::from_engine)?, copy: None, progress })
     }
 
-    pub fn format(&self, version: u16) -> Result<()> {
+    pub(super) fn format(&self, version: u16) -> Result<()> {
         self.archive.upgrade_format_to(version).map_err(Error::from_engine)
     }
 
-    pub fn snapshot(&mut self, description: &[u8]) -> Result<()> {
+    pub(super) fn snapshot(&mut self, description: &[u8]) -> Result<()> {
         self.copy = Some(self.archive.copy_snapshot(description).map_err(Error::from_engine)?);
         Ok(())
     }
 
     /// Appends the next bytes of the snapshot's files.
-    pub fn piece(&mut self, mut bytes: &[u8]) -> Result<()> {
+    pub(super) fn piece(&mut self, mut bytes: &[u8]) -> Result<()> {
         self.progress.add(bytes.len() as u64);
         while !bytes.is_empty() {
             let too_long = || damaged("its snapshot is too long");
@@ -72,7 +75,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Appends frames up to `at`. Returns false if they go beyond it.
-    pub fn frames(&mut self, frames: &[u8], at: PointInTime) -> Result<bool> {
+    pub(super) fn frames(&mut self, frames: &[u8], at: PointInTime) -> Result<bool> {
         self.end_snapshot()?;
         self.progress.add(frames.len() as u64);
         self.archive.follow_until(frames, at).map_err(Error::from_engine)
@@ -87,7 +90,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the position of the last frame, and its time.
-    pub fn finish(mut self) -> Result<(Position, UnixMillis)> {
+    pub(super) fn finish(mut self) -> Result<(Position, UnixMillis)> {
         self.end_snapshot()?;
         let position = self.archive.position().map_err(Error::from_engine)?;
         if self

@@ -10,7 +10,7 @@ const NINES_MAX: f64 = 5.0;
 const STEPS: u32 = 60;
 
 /// Curves of the reads and writes of each report.
-pub fn latencies(reports: &[Report]) -> String {
+pub(crate) fn latencies(reports: &[Report]) -> String {
     let mut all = Vec::new();
     for report in reports {
         let who = if reports.len() > 1 { format!("{} ", report.subject.target) } else { String::new() };

@@ -13,7 +13,7 @@ const TURNS: u32 = 4;
 
 /// Two servers with the same durability, under the same load.
 #[derive(Clone, Debug)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// Both, in the order they were given.
     pub reports: [Report; 2],
 }
@@ -22,7 +22,11 @@ pub struct Comparison {
 ///
 /// # Errors
 /// `NotComparable` if their durability differs, before any load is sent; `Unreachable` as for one server.
-pub fn compare(targets: [&Target; 2], load: &Load, show: &dyn Fn(Progress)) -> Result<Comparison, Failure> {
+pub(crate) fn compare(
+    targets: [&Target; 2],
+    load: &Load,
+    show: &dyn Fn(Progress),
+) -> Result<Comparison, Failure> {
     let subjects = [Subject::ask(targets[0])?, Subject::ask(targets[1])?];
     same_durability(&subjects)?;
     for target in targets {
@@ -61,7 +65,7 @@ fn same_durability(subjects: &[Subject; 2]) -> Result<(), Failure> {
 
 impl Comparison {
     /// One table with ratios, and the failed requests.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let [one, other] = &self.reports;
         let mut out = format!(
             "A  {}\nB  {}\n{}, {TURNS} turns each\n\n{:<16}{:>12}{:>12}{:>9}\n",
@@ -104,7 +108,7 @@ impl Comparison {
     }
 
     /// Both reports, and the ratios of the first to the second.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let ratios: serde_json::Map<String, Value> = self
             .rows()
             .into_iter()

@@ -6,7 +6,7 @@ use std::{
     io::{self, ErrorKind},
 };
 
-use emberkeep_client as client;
+use emberkeep_client::internal as client;
 
 /// A request whose reply has not come yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! JSON documents as services cache them. The package `benches` compiles this file too, so it imports nothing of the crate.
+//! JSON documents as services cache them.
 //!
 //! Documents share field names and vocabulary, and differ in their contents: random ids and tokens, names, prices,
 //! times, sentences. So they compress about as well as real documents.
@@ -41,7 +41,7 @@ const STATES: [&str; 5] = ["pending", "paid", "shipped", "delivered", "returned"
 const ORDER_LEN_MIN: usize = 256;
 
 /// Returns the document with this number. It has exactly `len` bytes, and is the same in every run.
-pub(crate) fn document(number: u64, len: usize) -> String {
+pub fn document(number: u64, len: usize) -> String {
     let mut random = Random(number);
     match len {
         0..2 => "0".repeat(len),
@@ -56,7 +56,7 @@ struct Random(u64);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        emberkeep_storage::random::splitmix64(&mut self.0)
+        emberkeep_storage::internal::random::splitmix64(&mut self.0)
     }
 
     fn below(&mut self, n: u64) -> u64 {

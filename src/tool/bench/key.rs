@@ -1,4 +1,4 @@
-//! The names of the keys of a load. The package `benches` compiles this file too, so it imports nothing of the crate.
+//! The names of the keys of a load.
 
 /// Length of a key.
 pub const KEY_LEN: usize = 16;

@@ -27,8 +27,8 @@ mod compare;
 mod connection;
 mod draw;
 mod events;
-mod json;
-mod key;
+pub(crate) mod json;
+pub(crate) mod key;
 mod report;
 mod route;
 mod run;
@@ -42,21 +42,20 @@ mod zipf;
 
 use std::time::Duration;
 
-pub use self::{
+pub(crate) use self::{
     chart::latencies,
-    compare::{Comparison, compare},
-    key::{KEY_LEN, key},
+    compare::compare,
     report::Report,
     run::{Progress, run},
     subject::{Durability, Subject},
     tally::Tally,
-    target::{Protocol, Target},
+    target::Target,
     values::ValueKind,
 };
 
 /// The requests, the connections that send them, and for how long.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Load {
+pub(crate) struct Load {
     /// Connections, at least 1.
     pub connections: u32,
     /// Threads that drive them, at least 1; more than connections are not started.
@@ -92,7 +91,7 @@ pub struct Load {
 
 /// Why there is no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The server cannot be reached, does not answer, or is another kind of server.
     Unreachable(String),
     /// The durability of the two servers differs, or is unknown.

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::{Load, Subject, Tally};
-use crate::config::units::show_span;
+use crate::settings::units::show_span;
 
 /// The percentiles of all reports, with the names they have in JSON.
 pub(super) const PERCENTILES: [(&str, &str, f64); 7] = [
@@ -21,7 +21,7 @@ pub(super) const PERCENTILES: [(&str, &str, f64); 7] = [
 
 /// One server under one load.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub(crate) struct Report {
     /// The server.
     pub subject: Subject,
     /// Its load.
@@ -32,7 +32,7 @@ pub struct Report {
 
 impl Report {
     /// For people: a few lines and a table.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let Report { subject, load, tally } = self;
         let mut out = format!("{}\n{}\n\n", subject.text(), load.text());
         out += &format!("{:<8}{:>12}", "", "requests/s");
@@ -88,7 +88,7 @@ impl Report {
     }
 
     /// For programs. Latencies are in microseconds.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let Report { subject, load, tally } = self;
         json!({
             "server": {

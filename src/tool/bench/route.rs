@@ -1,6 +1,6 @@
 //! Spreads a load over the primaries of a cluster. Each connection keeps to one of them, and sends only keys of its slots.
 
-use emberkeep_client::{SLOTS, slot_of, transport::Shards};
+use emberkeep_client::internal::{SLOTS, Shards, slot_of};
 
 use super::{
     Failure,

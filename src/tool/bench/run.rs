@@ -33,7 +33,7 @@ const FILL_BYTES_MAX: usize = 256 << 10;
 
 /// How far a run has come.
 #[derive(Clone, Copy, Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Since the first request.
     pub elapsed: Duration,
     /// Answers that count so far.
@@ -48,7 +48,7 @@ pub struct Progress {
 ///
 /// # Errors
 /// If the connections cannot be opened, or the keys cannot be written.
-pub fn run(target: &Target, load: &Load, show: &dyn Fn(Progress)) -> Result<Tally, Failure> {
+pub(crate) fn run(target: &Target, load: &Load, show: &dyn Fn(Progress)) -> Result<Tally, Failure> {
     fill(target, load, show)?;
     measure(target, load, 0, show)
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use emberkeep_client::{Connection, resp::Value};
+use emberkeep_client::internal::{Connection, resp::Value};
 
 use super::{
     Failure,
@@ -12,7 +12,7 @@ use crate::{name, tool};
 
 /// A server under load.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub(crate) struct Subject {
     /// Its address.
     pub target: Target,
     /// Its name and version, as it reports them.
@@ -23,7 +23,7 @@ pub struct Subject {
 
 /// When a server acknowledges a write. Each product has its own names for this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Durability {
+pub(crate) enum Durability {
     /// When it is on the disk: `always`.
     Always,
     /// When the operating system has it, with regular syncs: `interval`, redis's `everysec`.
@@ -66,7 +66,7 @@ impl Subject {
     ///
     /// # Errors
     /// If it does not answer, or speaks another protocol.
-    pub fn ask(target: &Target) -> Result<Subject, Failure> {
+    pub(crate) fn ask(target: &Target) -> Result<Subject, Failure> {
         let (product, durability) = match target.protocol {
             Protocol::Http => over_http(target),
             Protocol::Resp => over_resp(target),

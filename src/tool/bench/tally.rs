@@ -13,7 +13,7 @@ const DIGITS: u8 = 3;
 
 /// Counts of a run. A refusal is an error, not an answer, and has no latency.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     /// Latencies of reads in nanoseconds.
     pub reads: Histogram<u64>,
     /// Latencies of writes in nanoseconds.
@@ -47,17 +47,17 @@ impl Tally {
     }
 
     /// Requests that were answered.
-    pub fn answered(&self) -> u64 {
+    pub(crate) fn answered(&self) -> u64 {
         self.reads.len() + self.writes.len()
     }
 
     /// Requests that were not answered.
-    pub fn failed(&self) -> u64 {
+    pub(crate) fn failed(&self) -> u64 {
         self.errors.values().sum()
     }
 
     /// Answers per second.
-    pub fn rate(&self) -> f64 {
+    pub(crate) fn rate(&self) -> f64 {
         match self.took {
             Duration::ZERO => 0.0,
             took => self.answered() as f64 / took.as_secs_f64(),
@@ -65,7 +65,7 @@ impl Tally {
     }
 
     /// Latencies of all answers in nanoseconds.
-    pub fn all(&self) -> Histogram<u64> {
+    pub(crate) fn all(&self) -> Histogram<u64> {
         let mut all = self.reads.clone();
         all.add(&self.writes).expect("the bounds are the same");
         all

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use emberkeep_client::{Address, Connection, resp::Value};
+use emberkeep_client::internal::{Address, Connection, resp::Value};
 
 use crate::tool;
 
@@ -11,7 +11,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// HTTP/1.1: `GET` and `PUT` of `/v1/keys/`.
     Http,
     /// RESP2: `GET` and `SET`, as redis takes them.
@@ -20,7 +20,7 @@ pub enum Protocol {
 
 /// `http://host:port` or `redis://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub(crate) struct Target {
     /// The protocol.
     pub protocol: Protocol,
     /// `host:port`.
@@ -34,7 +34,7 @@ impl Target {
     ///
     /// # Errors
     /// The reason, as text.
-    pub fn connect(&self) -> Result<Connection, String> {
+    pub(crate) fn connect(&self) -> Result<Connection, String> {
         let failed = |why: &dyn fmt::Display| format!("cannot connect to {self}: {why}");
         let address: Address = self.authority.parse().map_err(|e: String| failed(&e))?;
         let connection = Connection::to(&address.encrypted(self.is_encrypted), SILENCE_MAX);

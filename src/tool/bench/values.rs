@@ -15,8 +15,7 @@ const KEY_STEP: u64 = 106_033;
 
 /// The contents of values, which decide how well they compress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-#[expect(missing_docs, reason = "clap would print the comments of the variants in the help")]
-pub enum ValueKind {
+pub(crate) enum ValueKind {
     #[default]
     Random,
     Base64,

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use emberkeep_client::{
+use emberkeep_client::internal::{
     http1::{decode_status, write_request},
     resp::{Item, write_command},
 };

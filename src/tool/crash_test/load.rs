@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{Connection, http1::Reply};
+use emberkeep_client::internal::{Connection, http1::Reply};
 
 use super::{
     clock::{Clock, Moment},

@@ -35,10 +35,10 @@ pub(crate) mod linear;
 mod load;
 pub(crate) mod model;
 mod nodes;
-pub mod random;
+pub(crate) mod random;
 mod rounds;
 mod scratch;
-pub mod server;
+pub(crate) mod server;
 mod value;
 mod verdict;
 mod versions;
@@ -49,7 +49,7 @@ pub use self::{
     judge::{Broken, Finding},
     nodes::{Machine, Network, ReplicaSet},
     rounds::run,
-    verdict::{Counts, SetCounts, Verdict},
+    verdict::{Counts, Verdict},
 };
 use crate::node::Fsync;
 
@@ -86,10 +86,10 @@ pub struct Options {
 }
 
 /// More clients could leave more writes of unknown outcome than the check can follow.
-pub const CLIENTS_MAX: u32 = 16;
+pub(crate) const CLIENTS_MAX: u32 = 16;
 
 /// A random seed.
-pub fn fresh_seed() -> u64 {
+pub(crate) fn fresh_seed() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0)
 }

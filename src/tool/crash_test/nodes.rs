@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::Connection;
+use emberkeep_client::internal::Connection;
 use tokio::time::sleep;
 
 use super::{
@@ -253,7 +253,7 @@ fn name(node: usize) -> String {
     format!("node{node}")
 }
 
-fn ask(address: SocketAddr, method: &str, target: &str) -> Option<emberkeep_client::http1::Reply> {
+fn ask(address: SocketAddr, method: &str, target: &str) -> Option<emberkeep_client::internal::http1::Reply> {
     // Otherwise the status of a restarted node waits for the other sets.
     let headers = [(MAP_ONLY, "1")];
     Connection::open(address, ANSWER_MAX).ok()?.request(method, target, &headers, b"").ok()

@@ -20,7 +20,7 @@ impl Random {
     /// The next number.
     #[expect(clippy::should_implement_trait, reason = "it never ends")]
     pub fn next(&mut self) -> u64 {
-        emberkeep_storage::random::splitmix64(&mut self.0)
+        emberkeep_storage::internal::random::splitmix64(&mut self.0)
     }
 
     /// A number from the range.

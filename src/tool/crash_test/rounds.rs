@@ -29,10 +29,8 @@ use super::{
     server::{Server, is_for_lack_of_means},
 };
 use crate::{
-    node::{
-        Fsync,
-        error::{Code, Error, Result},
-    },
+    error::{Code, Error, Result},
+    node::Fsync,
     replies::marks::{AFTER_CLEAN_STOP, SNAPSHOT_LOADED},
 };
 

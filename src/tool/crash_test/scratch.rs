@@ -8,9 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use emberkeep_storage::offline::LOST_AND_FOUND;
+use emberkeep_storage::internal::offline::LOST_AND_FOUND;
 
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 /// The file that marks a directory as ours.
 const MARK: &str = "EMBERKEEP-CRASH-TEST";

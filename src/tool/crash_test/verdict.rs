@@ -5,7 +5,7 @@ use std::{fmt::Write, path::PathBuf, time::Duration};
 use serde::Serialize;
 
 use super::judge::{Broken, Finding};
-use crate::config::units::show_span;
+use crate::settings::units::show_span;
 
 /// What happened so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -7,8 +7,8 @@ use super::{
     Verdict::{self, Fail, Ok, Warn},
 };
 use crate::{
-    config::{memory::warning_without_disks, units::show_bytes},
     name,
+    settings::{memory::warning_without_disks, units::show_bytes},
     system::Allowed,
 };
 
@@ -22,7 +22,7 @@ const MEMORY_SHARE_MAX: u64 = 80;
 const SWAP_WARN: u64 = 64 << 20;
 
 /// Judges each fact.
-pub fn judge(facts: &Facts) -> Vec<Check> {
+pub(crate) fn judge(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![
         sync(facts),
         file_system(facts),

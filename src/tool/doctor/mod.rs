@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     clock::SystemClock,
     holds_data,
     offline::LOST_AND_FOUND,
@@ -23,7 +23,7 @@ use emberkeep_storage::{
 };
 use serde_json::{Value, json};
 
-pub use self::{judge::judge, probe::SyncTimes};
+pub(crate) use self::{judge::judge, probe::SyncTimes};
 pub(crate) use self::{judge::judge_without_disks, tier::judge_with_tier};
 use crate::{
     node::Fsync,
@@ -33,7 +33,7 @@ use crate::{
 
 /// What was found on the machine.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// The data directory, or the nearest one above it that exists.
     pub dir: PathBuf,
     /// How long a sync takes there, or why nothing can be written.
@@ -62,7 +62,7 @@ pub struct Facts {
 
 /// A port that the server is to listen on.
 #[derive(Clone, Debug)]
-pub struct PortFacts {
+pub(crate) struct PortFacts {
     /// What it is for.
     pub name: &'static str,
     /// The flag that changes it.
@@ -77,7 +77,7 @@ pub struct PortFacts {
 
 /// Why the server cannot listen on a port.
 #[derive(Clone, Debug)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// Another process has it: its name and its process id, if they are known.
     Taken(Option<(String, u32)>),
     /// Anything else.
@@ -86,7 +86,7 @@ pub enum Refused {
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Nothing to do.
     Ok,
     /// The server works, and could work better or safer.
@@ -97,7 +97,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// Its name in reports.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Verdict::Ok => "ok",
             Verdict::Warn => "warn",
@@ -108,7 +108,7 @@ impl Verdict {
 
 /// One check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Check {
+pub(crate) struct Check {
     /// What was checked.
     pub name: &'static str,
     /// The result.
@@ -120,7 +120,7 @@ pub struct Check {
 }
 
 /// Examines the machine. `open_files`: the number that a process may have, and the number that the server needs.
-pub fn facts(settings: &Config, open_files: (usize, usize)) -> Facts {
+pub(crate) fn facts(settings: &Config, open_files: (usize, usize)) -> Facts {
     let engine = &settings.engine;
     let above = engine.data_dir.ancestors().find(|dir| dir.is_dir());
     let dir = above.unwrap_or(Path::new(".")).to_owned();
@@ -177,7 +177,7 @@ fn bytes_in(dir: &Path) -> u64 {
 }
 
 /// The checks for people: a line each, and the remedy below it.
-pub fn text(checks: &[Check]) -> String {
+pub(crate) fn text(checks: &[Check]) -> String {
     let line = |check: &Check| {
         let remedy =
             check.remedy.as_ref().map_or_else(String::new, |remedy| format!("                   {remedy}\n"));
@@ -187,7 +187,7 @@ pub fn text(checks: &[Check]) -> String {
 }
 
 /// The checks for programs.
-pub fn json(checks: &[Check]) -> Value {
+pub(crate) fn json(checks: &[Check]) -> Value {
     let check = |check: &Check| {
         json!({
             "name": check.name,
@@ -200,13 +200,13 @@ pub fn json(checks: &[Check]) -> Value {
 }
 
 /// The worst verdict.
-pub fn worst(checks: &[Check]) -> Verdict {
+pub(crate) fn worst(checks: &[Check]) -> Verdict {
     checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Ok)
 }
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::vfs::OpenMode;
+    use emberkeep_storage::internal::vfs::OpenMode;
 
     use super::*;
 

@@ -10,8 +10,8 @@ use std::{
 };
 
 use emberkeep_storage::{
-    clock::Clock,
-    vfs::{File, OpenMode, Vfs, remove_if_there, write_all_at},
+    Clock,
+    internal::vfs::{File, OpenMode, Vfs, remove_if_there, write_all_at},
 };
 
 /// Writes that are timed.
@@ -23,7 +23,7 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How long a write with a sync took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SyncTimes {
+pub(crate) struct SyncTimes {
     /// Writes that were timed.
     pub count: usize,
     /// Half of them took no longer.
@@ -36,7 +36,7 @@ pub struct SyncTimes {
 ///
 /// # Errors
 /// The system's.
-pub fn measure(vfs: &dyn Vfs, clock: &dyn Clock, dir: &Path) -> io::Result<SyncTimes> {
+pub(super) fn measure(vfs: &dyn Vfs, clock: &dyn Clock, dir: &Path) -> io::Result<SyncTimes> {
     let path = dir.join(format!("doctor-{}.tmp", std::process::id()));
     remove_if_there(vfs, &path)?;
     let times = vfs.open(&path, OpenMode::CreateNew).and_then(|file| write(&*file, clock));

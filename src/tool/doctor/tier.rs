@@ -2,7 +2,7 @@
 
 use std::{os::unix::fs::MetadataExt, path::Path};
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     TierSettings,
     clock::SystemClock,
     vfs::{Vfs, os::OsVfs},
@@ -13,7 +13,7 @@ use super::{
     judge::{check, judge, memory},
     probe,
 };
-use crate::{config::units::show_bytes, system::host};
+use crate::{settings::units::show_bytes, system::host};
 
 /// Judges the facts, and examines the disk of the tier.
 pub(crate) fn judge_with_tier(facts: &Facts, tier: &TierSettings) -> Vec<Check> {

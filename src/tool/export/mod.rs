@@ -11,7 +11,7 @@
 //! The file gets its name when it is complete and synced. After an error or a crash, an older file of that name is
 //! unchanged.
 //!
-//! Not here: the formats (`rdb`, and `node::export` for the lines of JSON).
+//! Not here: the formats (`rdb`, and `export` for the lines of JSON).
 
 #![expect(clippy::disallowed_methods, reason = "it talks to a real server, in real time")]
 
@@ -49,9 +49,8 @@ use super::{
 };
 pub(crate) use crate::rdb::collection::Dialect;
 use crate::{
-    name,
-    node::error::{Code, Error, Result},
-    rdb,
+    error::{Code, Error, Result},
+    name, rdb,
 };
 
 /// How often keys are read again that change their type while they are read.
@@ -61,7 +60,7 @@ const ONLY_FOR_REDIS: &str = "fields of hashes have TTLs, so the file needs Redi
 
 /// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     /// One JSON object per line.
     Ndjson,
     /// A dump file of Redis.
@@ -70,7 +69,7 @@ pub enum Format {
 
 /// What to copy, and how.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The server that is read; only its database, if it names one.
     pub source: Address,
     /// The format of the file.
@@ -81,7 +80,7 @@ pub struct Options {
 
 /// What was copied.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Exported {
+pub(crate) struct Exported {
     /// Keys in the file.
     pub keys: u64,
     /// Bytes of their values.
@@ -90,22 +89,12 @@ pub struct Exported {
     pub elapsed: Duration,
 }
 
-/// Copies all databases. On `Ok` the file is complete and survives a power failure.
-///
-/// # Errors
-/// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part. `Behind`: keys may be
-/// missing, so the file is only written if there was none; or it is written, but lacks something, or a clock may have made its
-/// deadlines wrong.
-pub fn run(options: &Options) -> Result<Exported> {
-    let (exported, doubt, omissions) = run_on(options, false, Dialect::Redis)?;
-    all_doubts([doubt, omissions.text()]).map_or(Ok(exported), |why| {
-        Err(Error::new(Code::Behind, format!("the export may be incomplete: {why}")))
-    })
-}
-
 /// Runs an export. `one_set`: only the keys of the named node. Also returns why keys may be missing, or have wrong deadlines, and
 /// what was left out.
-pub(crate) fn run_on(
+///
+/// # Errors
+/// `Io`: there is no new file, and an older one is unchanged. Stdout may have received a part.
+pub(crate) fn run(
     options: &Options,
     one_set: bool,
     dialect: Dialect,

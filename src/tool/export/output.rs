@@ -16,7 +16,7 @@ use super::{
     Format, unwritten,
 };
 use crate::{
-    node::export::{Record, write_line, write_part},
+    export::{Record, write_line, write_part},
     rdb::{
         self,
         collection::{Dialect, Encoder},

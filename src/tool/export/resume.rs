@@ -27,23 +27,23 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    pub fn of(seed: &Address, source: &mut Source, about: &About) -> Result<Nodes, Trouble> {
+    pub(super) fn of(seed: &Address, source: &mut Source, about: &About) -> Result<Nodes, Trouble> {
         let mut nodes = Nodes { all: vec![seed.clone()], first: about.clone(), is_fresh: true };
         nodes.learn(source)?;
         Ok(nodes)
     }
 
     /// Whether a successor can exist, and can be distinguished from an unrelated server.
-    pub fn may_fail_over(&self) -> bool {
+    pub(super) fn may_fail_over(&self) -> bool {
         self.all.len() > 1 && !self.first.data_set.is_empty()
     }
 
-    pub fn is_cluster(&self) -> bool {
+    pub(super) fn is_cluster(&self) -> bool {
         self.first.is_cluster
     }
 
     /// Learns the neighbours of a visited node, unless that node has just reported them.
-    pub fn learn_at(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
+    pub(super) fn learn_at(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
         let has_reported = std::mem::take(&mut self.is_fresh) && visit.about.run_id == self.first.run_id;
         if has_reported { Ok(()) } else { self.learn(&mut visit.source) }
     }
@@ -60,7 +60,7 @@ impl Nodes {
 
     /// Waits for a primary of the same data, since the first failure in a row. A node that has returned empty would end the export
     /// early, as if it were complete.
-    pub fn find_primary(&mut self, since: Instant) -> Option<Address> {
+    pub(super) fn find_primary(&mut self, since: Instant) -> Option<Address> {
         while since.elapsed() < ELECTION_MAX {
             thread::sleep(RETRY_PAUSE);
             for node in self.all.clone() {

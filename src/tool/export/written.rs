@@ -9,7 +9,7 @@ use std::{
     io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
 };
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 
 #[derive(Default)]
 pub(super) struct Written {

@@ -1,11 +1,11 @@
 //! Checks that a Redis can take the data, and that its own may be replaced. They run before the pause, and again before the copy.
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::claim::Claim;
 use crate::{
-    config::units::show_bytes,
     name::PRODUCT,
+    settings::units::show_bytes,
     tool::{
         import::{
             connection::{Connection, Trouble},

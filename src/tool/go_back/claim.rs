@@ -3,7 +3,7 @@
 //! A run replaces only the note that it has checked. It connects to Redis before that, and closes the connections of all other runs
 //! afterwards. So a run that was suspended can write nothing once another has begun.
 
-use emberkeep_client::peer::nonce;
+use emberkeep_client::internal::peer::nonce;
 use serde::{Deserialize, Serialize};
 
 use crate::tool::import::{
@@ -26,15 +26,15 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    pub fn in_target(sets: &Sets) -> Option<Claim> {
+    pub(super) fn in_target(sets: &Sets) -> Option<Claim> {
         sets.note::<Claim>(NOTE).filter(|claim| claim.id == sets.all[0].id())
     }
 
-    pub fn remove(sets: &mut Sets) -> Result<(), Trouble> {
+    pub(super) fn remove(sets: &mut Sets) -> Result<(), Trouble> {
         sets.set_note(NOTE, None::<&Claim>)
     }
 
-    pub fn has(&self, node: &Address) -> bool {
+    pub(super) fn has(&self, node: &Address) -> bool {
         self.nodes.iter().any(|claimed| claimed.is(node))
     }
 }
@@ -48,13 +48,18 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub fn new(sets: &Sets) -> Run {
+    pub(super) fn new(sets: &Sets) -> Run {
         let seen = sets.import().and_then(|import| import.notes.get(NOTE)).cloned().unwrap_or_default();
         Run { name: nonce(), seen }
     }
 
     /// Fails if another run has changed the note meanwhile.
-    pub fn claim(&mut self, sets: &mut Sets, nodes: &[Address], is_complete: bool) -> Result<(), Trouble> {
+    pub(super) fn claim(
+        &mut self,
+        sets: &mut Sets,
+        nodes: &[Address],
+        is_complete: bool,
+    ) -> Result<(), Trouble> {
         let nodes = nodes.iter().map(Endpoint::from).collect();
         let claim = Claim { id: sets.all[0].id(), run: self.name.clone(), nodes, is_complete };
         let text = serde_json::to_string(&claim).expect("texts are valid JSON");
@@ -63,7 +68,7 @@ impl Run {
         Ok(())
     }
 
-    pub fn owns(&self, claim: &Claim) -> bool {
+    pub(super) fn owns(&self, claim: &Claim) -> bool {
         claim.run == self.name
     }
 }

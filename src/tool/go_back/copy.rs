@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{
     checks::check,
@@ -14,8 +14,8 @@ use super::{
     restore::Restore,
 };
 use crate::{
-    config::units::show_span,
     name::PRODUCT,
+    settings::units::show_span,
     tool::{
         export,
         import::{

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use crate::tool::{
     import::{

@@ -23,7 +23,7 @@ use super::import::{
         users,
     },
 };
-use crate::{name::PRODUCT, node::error::Result};
+use crate::{error::Result, name::PRODUCT};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {

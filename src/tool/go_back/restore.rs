@@ -3,7 +3,7 @@
 //! Collections go in parts, with commands that every version has. A stream goes whole with `RESTORE`, because no command sets
 //! all its state.
 
-use emberkeep_client::{resp::Value as Reply, slot_of};
+use emberkeep_client::internal::{resp::Value as Reply, slot_of};
 use emberkeep_storage::DataType;
 
 use crate::{
@@ -75,7 +75,7 @@ impl Pipeline {
 }
 
 impl Restore {
-    pub fn connect(source: &Source, run: &str) -> Result<Restore, Trouble> {
+    pub(super) fn connect(source: &Source, run: &str) -> Result<Restore, Trouble> {
         let (name, mut has_7_0, mut pipelines) = ([NAME, run].concat(), false, Vec::new());
         for shard in &source.shards {
             let mut connection = Connection::open(source.seed.role, &shard.primary)?;
@@ -96,7 +96,7 @@ impl Restore {
         Ok(Restore { name, has_7_0, pipelines })
     }
 
-    pub fn close_other_runs(&mut self) -> Result<(), Trouble> {
+    pub(super) fn close_other_runs(&mut self) -> Result<(), Trouble> {
         for Pipeline { connection, .. } in &mut self.pipelines {
             for client in connection.text("CLIENT", "LIST")?.lines() {
                 let part =
@@ -110,7 +110,7 @@ impl Restore {
     }
 
     /// Fails if a primary refuses writes, or another run has closed this one.
-    pub fn require_writes(&mut self) -> Result<(), Trouble> {
+    pub(super) fn require_writes(&mut self) -> Result<(), Trouble> {
         for Pipeline { connection, unused_key, .. } in &mut self.pipelines {
             match connection.call(&[b"DEL", unused_key.as_bytes()])? {
                 Reply::Error(text) if text.starts_with("NOREPLICAS") => {
@@ -125,7 +125,7 @@ impl Restore {
     }
 
     /// Deletes all keys, and replaces the functions. Each library is a name and its code.
-    pub fn clear(&mut self, libraries: &[[Vec<u8>; 2]]) -> Result<(), Trouble> {
+    pub(super) fn clear(&mut self, libraries: &[[Vec<u8>; 2]]) -> Result<(), Trouble> {
         self.require_writes()?;
         for Pipeline { connection, .. } in &mut self.pipelines {
             // Not ASYNC: the old keys would count against `maxmemory` meanwhile.
@@ -139,7 +139,7 @@ impl Restore {
     }
 
     /// Waits for all replies.
-    pub fn finish(&mut self) -> Result<(), Trouble> {
+    pub(super) fn finish(&mut self) -> Result<(), Trouble> {
         self.pipelines.iter_mut().try_for_each(|pipeline| pipeline.send().and_then(|()| pipeline.send()))
     }
 

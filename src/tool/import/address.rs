@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::node::{
+use crate::{
     error::{Error, Result},
     text::percent_decoded,
 };
@@ -11,7 +11,7 @@ const PORT: u16 = 6379;
 
 /// An address as it was given. Shown without the password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Address {
+pub(crate) struct Address {
     /// A name or an IP address, without brackets.
     pub host: String,
     /// 6379 unless given.
@@ -29,7 +29,7 @@ impl Address {
     ///
     /// # Errors
     /// `InvalidArgument`, saying what would be right.
-    pub fn parse(text: &str) -> Result<Address> {
+    pub(crate) fn parse(text: &str) -> Result<Address> {
         let (is_encrypted, rest) = match text.split_once("://") {
             Some(("redis", rest)) => (false, rest),
             Some(("rediss", rest)) => (true, rest),
@@ -50,26 +50,27 @@ impl Address {
             Some((place, db)) => (place, Some(parse_db(db)?)),
             None => (rest, None),
         };
-        let place = emberkeep_client::Address::of_authority(place, Some(PORT)).ok_or_else(|| {
-            Error::invalid(format!(
-                "an address is redis://host:port, with [::1] for an IPv6 address, got={place:?}"
-            ))
-        })?;
+        let place =
+            emberkeep_client::internal::Address::of_authority(place, Some(PORT)).ok_or_else(|| {
+                Error::invalid(format!(
+                    "an address is redis://host:port, with [::1] for an IPv6 address, got={place:?}"
+                ))
+            })?;
         Ok(Address { host: place.host().to_owned(), port: place.port(), login, db, is_encrypted })
     }
 
     /// The address without the login and the database.
-    pub fn place(&self) -> emberkeep_client::Address {
-        emberkeep_client::Address::new(&*self.host, self.port).encrypted(self.is_encrypted)
+    pub(crate) fn place(&self) -> emberkeep_client::internal::Address {
+        emberkeep_client::internal::Address::new(&*self.host, self.port).encrypted(self.is_encrypted)
     }
 
     /// The address of another node, with this login.
-    pub(crate) fn at(&self, node: &emberkeep_client::Address) -> Address {
+    pub(crate) fn at(&self, node: &emberkeep_client::internal::Address) -> Address {
         Address { host: node.host().to_owned(), port: node.port(), ..self.clone() }
     }
 
     /// Uses this password, unless the address has one.
-    pub fn add_password(&mut self, password: Option<String>) {
+    pub(crate) fn add_password(&mut self, password: Option<String>) {
         let Some(password) = password else { return };
         let (_, given) = self.login.get_or_insert_default();
         if given.is_empty() {

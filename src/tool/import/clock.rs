@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use emberkeep_client::resp::Value as Reply;
-use emberkeep_storage::{Clock, SystemClock, UnixMillis};
+use emberkeep_client::internal::resp::Value as Reply;
+use emberkeep_storage::{Clock, UnixMillis, internal::SystemClock};
 
 use super::{
     connection::{Connection, Trouble},
@@ -24,18 +24,18 @@ pub(super) struct ServerTime {
 
 impl ServerTime {
     /// The server's current time, late by at most the round trip.
-    pub fn now(&self) -> UnixMillis {
+    pub(super) fn now(&self) -> UnixMillis {
         self.time.after(self.answered.elapsed())
     }
 
     /// How the clock of a later reading differs from this one.
-    pub fn skew_of(&self, later: &ServerTime) -> Skew {
+    pub(super) fn skew_of(&self, later: &ServerTime) -> Skew {
         let [earliest, latest] =
             [later.asked - self.answered, later.answered - self.asked].map(|span| self.time.after(span));
         Skew::measure(earliest, later.time, latest)
     }
 
-    pub fn has_jumped(&self, later: &ServerTime) -> bool {
+    pub(super) fn has_jumped(&self, later: &ServerTime) -> bool {
         self.skew_of(later).span() > Skew::BETWEEN_NODES_MAX
     }
 }
@@ -62,7 +62,7 @@ impl Connection {
 
     /// A warning if the server's clock may distort the deadlines of a file. This machine's clock may be the wrong one, so
     /// nothing is converted.
-    pub fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
+    pub(crate) fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
         let skew = Skew::measure(SystemClock.wall(), self.time()?.time, SystemClock.wall());
         let what = "this machine's, so TTLs may be wrong";
         Ok((skew.span() > FILE_SKEW_MAX).then(|| format!("the clock of {} is {skew} {what}", self.name)))

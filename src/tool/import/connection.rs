@@ -2,14 +2,13 @@
 
 use std::{io, time::Duration};
 
-use emberkeep_client::{
-    self as client,
+use emberkeep_client::internal::{
+    self as client, Shards,
     resp::{Value as Reply, write_command},
-    transport::Shards,
 };
 
 use super::{address::Address, refusal::Refusal};
-use crate::node::error::{Code, Error};
+use crate::error::{Code, Error};
 
 /// A server that is silent for this long counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -17,7 +16,7 @@ const LINE_LEN_MAX: usize = 4096;
 
 /// Why a request failed.
 #[derive(Debug)]
-pub enum Trouble {
+pub(crate) enum Trouble {
     /// The connection ended, cannot be made, or the server asks to wait.
     Lost(String),
     /// A retry would fail too.
@@ -26,7 +25,7 @@ pub enum Trouble {
 
 impl Trouble {
     /// An error that a retry would meet too.
-    pub fn fatal(text: impl Into<String>) -> Trouble {
+    pub(crate) fn fatal(text: impl Into<String>) -> Trouble {
         Trouble::Fatal(Error::new(Code::Io, text))
     }
 
@@ -39,7 +38,7 @@ impl Trouble {
     }
 
     /// An error of a temporary file.
-    pub fn no_scratch(error: io::Error) -> Trouble {
+    pub(crate) fn no_scratch(error: io::Error) -> Trouble {
         Trouble::fatal(format!("cannot use a temporary file in {}: {error}", std::env::temp_dir().display()))
     }
 }
@@ -55,7 +54,7 @@ impl std::fmt::Display for Trouble {
 
 /// A connection to one server, logged in.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// The name of the server in messages: its role and its address.
     pub(crate) name: String,
     pub(super) place: client::Address,
@@ -72,7 +71,7 @@ impl Connection {
     ///
     /// # Errors
     /// `Lost` if there is no connection, `Fatal` if the login is refused.
-    pub fn open(role: &str, address: &Address) -> Result<Connection, Trouble> {
+    pub(crate) fn open(role: &str, address: &Address) -> Result<Connection, Trouble> {
         Connection::open_within(role, address, SILENCE_MAX)
     }
 
@@ -122,7 +121,7 @@ impl Connection {
     }
 
     /// Adds a command to the next pipeline.
-    pub fn stage(&mut self, words: &[&[u8]]) {
+    pub(crate) fn stage(&mut self, words: &[&[u8]]) {
         write_command(&mut self.staged, words);
         self.count += 1;
     }
@@ -136,7 +135,7 @@ impl Connection {
     ///
     /// # Errors
     /// `Lost`: it is then unknown which of the commands were executed.
-    pub fn send(&mut self) -> Result<Vec<Reply>, Trouble> {
+    pub(crate) fn send(&mut self) -> Result<Vec<Reply>, Trouble> {
         let count = self.flush()?;
         (0..count).map(|_| self.reply()).collect()
     }
@@ -163,7 +162,7 @@ impl Connection {
     ///
     /// # Errors
     /// `Fatal` if the command is refused.
-    pub fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+    pub(crate) fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
         self.stage(words);
         match self.send()?.pop() {
             Some(Reply::Error(text)) => Err(self.refused(&text)),
@@ -217,7 +216,7 @@ impl Connection {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn shards(&mut self) -> Result<Shards, Trouble> {
+    pub(crate) fn shards(&mut self) -> Result<Shards, Trouble> {
         let reply = self.ask(&[b"CLUSTER", b"SLOTS"])?;
         Shards::parse(&reply, &self.place).ok_or_else(|| self.unexpected("CLUSTER SLOTS", &reply))
     }
@@ -226,14 +225,14 @@ impl Connection {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn text(&mut self, command: &str, section: &str) -> Result<String, Trouble> {
+    pub(crate) fn text(&mut self, command: &str, section: &str) -> Result<String, Trouble> {
         let reply = self.ask(&[command.as_bytes(), section.as_bytes()])?;
         let Reply::Bulk(text) = &reply else { return Err(self.unexpected(command, &reply)) };
         Ok(String::from_utf8_lossy(text).into_owned())
     }
 
     /// A refusal that concerns more than one key.
-    pub fn refused(&self, text: &str) -> Trouble {
+    pub(crate) fn refused(&self, text: &str) -> Trouble {
         let first = text.split(' ').next().unwrap_or_default();
         let told = format!("{} refuses: {text}", self.name);
         match first {
@@ -251,7 +250,7 @@ impl Connection {
     }
 
     /// A reply that does not fit the command.
-    pub fn unexpected(&self, command: &str, reply: &Reply) -> Trouble {
+    pub(crate) fn unexpected(&self, command: &str, reply: &Reply) -> Trouble {
         let got: String = reply.to_string().chars().take(80).collect();
         Trouble::fatal(format!(
             "{} sent an invalid reply to {command}: is it a Redis-compatible server? got={got}",

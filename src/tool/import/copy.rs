@@ -27,7 +27,7 @@ use super::{
     target::Target,
 };
 use crate::{
-    node::error::Error,
+    error::Error,
     tool::progress::{Bar, Unit},
 };
 

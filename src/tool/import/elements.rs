@@ -7,11 +7,11 @@ use std::{
 
 use emberkeep_storage::{
     DataType,
-    stream::{Consumer, Pending, Record, StreamId},
+    internal::stream::{Consumer, Pending, Record, StreamId},
 };
 
 use super::name::format_name;
-use crate::node::export::Part;
+use crate::export::Part;
 
 /// What the earlier parts of a stream have declared.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use std::{
     hash::{BuildHasher, RandomState},
 };
 
-use emberkeep_client::{resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_client::internal::{Shards, resp::Value as Reply, slot_of};
 use emberkeep_storage::{DataType, Element, UnixMillis};
 
 use super::{
@@ -29,11 +29,11 @@ const PAGE_ELEMENTS_MAX: u64 = 1000;
 const LIST_TRIES: usize = 3;
 
 /// Why a [`Fetched::Restless`] key is not copied.
-pub const RESTLESS: &str = "this large list keeps changing: pause its writers";
+pub(crate) const RESTLESS: &str = "this large list keeps changing: pause its writers";
 
 /// A key that holds a collection.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted<'k> {
+pub(crate) struct Wanted<'k> {
     pub key: &'k [u8],
     data_type: DataType,
     /// The estimated size.
@@ -42,7 +42,7 @@ pub struct Wanted<'k> {
 
 /// A key as it was read.
 #[derive(Debug)]
-pub enum Fetched {
+pub(crate) enum Fetched {
     /// A string.
     Text(Text),
     /// A type that is not copied.
@@ -60,7 +60,7 @@ pub enum Fetched {
 }
 
 impl Fetched {
-    pub fn has_timed_fields(&self) -> bool {
+    pub(crate) fn has_timed_fields(&self) -> bool {
         matches!(self, Fetched::Collection(spool, _) if spool.encoder.earliest.is_some())
     }
 }
@@ -84,7 +84,7 @@ impl From<Trouble> for Stop {
 
 impl Source {
     /// Reads keys of any type, and passes each to `each`. Memory holds one batch of them.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         keys: &[Vec<u8>],
         lifetime: Lifetime,
@@ -120,7 +120,10 @@ impl Source {
     }
 
     /// Groups keys so that the collections of each group can be requested at once.
-    pub fn plan<'k>(&mut self, keys: &[(&'k [u8], DataType)]) -> Result<Vec<Vec<Wanted<'k>>>, Trouble> {
+    pub(crate) fn plan<'k>(
+        &mut self,
+        keys: &[(&'k [u8], DataType)],
+    ) -> Result<Vec<Vec<Wanted<'k>>>, Trouble> {
         for (key, data_type) in keys {
             let count: &[u8] = match data_type {
                 DataType::List => b"LLEN",
@@ -144,7 +147,11 @@ impl Source {
     }
 
     /// The collections of one group.
-    pub fn collections(&mut self, keys: &[Wanted<'_>], lifetime: Lifetime) -> Result<Vec<Fetched>, Trouble> {
+    pub(crate) fn collections(
+        &mut self,
+        keys: &[Wanted<'_>],
+        lifetime: Lifetime,
+    ) -> Result<Vec<Fetched>, Trouble> {
         let is_dumped = |wanted: &&Wanted<'_>| wanted.bytes <= DUMPED_BYTES_MAX;
         for Wanted { key, .. } in keys.iter().filter(is_dumped) {
             self.connection.stage(&[b"MULTI"]);

@@ -5,16 +5,19 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use emberkeep_storage::{DataType, limits::DEADLINE_MAX, stream::Record};
+use emberkeep_storage::{
+    DataType,
+    internal::{limits::DEADLINE_MAX, stream::Record},
+};
 
-use crate::node::export::Part;
+use crate::export::Part;
 
 /// How far two deadlines may be apart. A copied TTL is shorter by the time that its request took.
 const DRIFT_MAX_MS: u64 = 10_000;
 
 /// The digest of a key. Deadlines are in milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
-pub struct Fingerprint {
+pub(super) struct Fingerprint {
     data_type: Option<DataType>,
     /// The sum of the hashes of all that has no deadline of its own, so that the order does not matter.
     content: u64,
@@ -26,12 +29,12 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    pub fn of_string(value: &[u8], content_type: Option<&str>, deadline: Option<u64>) -> Fingerprint {
+    pub(super) fn of_string(value: &[u8], content_type: Option<&str>, deadline: Option<u64>) -> Fingerprint {
         Fingerprint { content: hash((value, content_type)), deadline, ..Fingerprint::default() }
     }
 
     /// Adds the next part of a collection. A first part begins again, and a repeated one changes nothing.
-    pub fn add(&mut self, part: &Part) {
+    pub(super) fn add(&mut self, part: &Part) {
         let data_type = part.elements.data_type();
         if part.offset == 0 {
             let deadline = part.deadline.map(|at| at.0);
@@ -61,7 +64,7 @@ impl Fingerprint {
     }
 
     /// Whether both keys are equal at the time `now`.
-    pub fn matches(&self, other: &Fingerprint, now: u64) -> bool {
+    pub(super) fn matches(&self, other: &Fingerprint, now: u64) -> bool {
         let is_near =
             |one: u64, two: u64| one.min(DEADLINE_MAX).abs_diff(two.min(DEADLINE_MAX)) <= DRIFT_MAX_MS;
         // A field may have expired between the two reads.

@@ -9,16 +9,14 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use emberkeep_client::input;
-use emberkeep_storage::{UnixMillis, limits::DEADLINE_MAX};
+use emberkeep_client::internal::input;
+use emberkeep_storage::{UnixMillis, internal::limits::DEADLINE_MAX};
 
 use super::{elements::Declared, origin::Origin, source::About};
 use crate::{
-    node::{
-        DATABASES,
-        error::{Code, Error, Result},
-        export::{Item, Part, Sequence, read_item},
-    },
+    databases::DATABASES,
+    error::{Code, Error, Result},
+    export::{Item, Part, Sequence, read_item},
     rdb,
 };
 
@@ -31,7 +29,7 @@ const DEADLINE_MIN: u64 = 100_000_000_000;
 type Source = BufReader<Box<dyn Read>>;
 
 /// A file that is read front to back.
-pub struct Input {
+pub(super) struct Input {
     /// Its name in messages.
     name: String,
     format: Format,
@@ -45,7 +43,7 @@ pub struct Input {
 }
 
 /// A key with its value, or with a part of it.
-pub struct Entry {
+pub(super) struct Entry {
     pub db: u32,
     pub key: Vec<u8>,
     pub value: Value,
@@ -55,7 +53,7 @@ pub struct Entry {
     pub is_protected: bool,
 }
 
-pub enum Value {
+pub(super) enum Value {
     /// A string, with its content type.
     Text(Vec<u8>, Option<String>),
     Part(Part),
@@ -67,7 +65,7 @@ pub enum Value {
 
 impl Entry {
     /// Whether the key or one of its fields expires.
-    pub fn has_deadlines(&self) -> bool {
+    pub(super) fn has_deadlines(&self) -> bool {
         self.expires.is_some() || matches!(&self.value, Value::Part(part) if part.has_deadlines())
     }
 
@@ -84,7 +82,7 @@ impl Entry {
     }
 
     /// Whether its key is complete with it.
-    pub fn ends_key(&self) -> bool {
+    pub(super) fn ends_key(&self) -> bool {
         !matches!(self.value, Value::Part(Part { has_more: true, .. }))
     }
 }
@@ -100,7 +98,7 @@ impl Input {
     ///
     /// # Errors
     /// `Io` if it cannot be read, `Unsupported` if the format is another one.
-    pub fn open(origin: &Origin, len_max: u64) -> Result<Input> {
+    pub(super) fn open(origin: &Origin, len_max: u64) -> Result<Input> {
         let name = origin.to_string();
         let unsupported =
             |why: &str| Error::new(Code::Unsupported, format!("{name} cannot be imported: {why}"));
@@ -168,7 +166,7 @@ impl Input {
     }
 
     /// The code of the function libraries so far.
-    pub fn libraries(&self) -> &[Vec<u8>] {
+    pub(super) fn libraries(&self) -> &[Vec<u8>] {
         if let Format::Rdb(reader) = &self.format { reader.codes() } else { &[] }
     }
 
@@ -176,7 +174,7 @@ impl Input {
     ///
     /// # Errors
     /// `CorruptExport` if the file is damaged, `Unsupported` if the rest cannot be read, `Io`.
-    pub fn next_entry(&mut self) -> Result<Option<Entry>> {
+    pub(super) fn next_entry(&mut self) -> Result<Option<Entry>> {
         let (name, line_max) = (&self.name, self.line_max);
         match &mut self.format {
             Format::Rdb(reader) => next_of_rdb(reader, &mut self.open).map_err(|e| failed(name, &e)),
@@ -318,7 +316,7 @@ impl<R: Read> Read for Damage<R> {
 ///
 /// # Errors
 /// As [`Input::open`] and [`Input::next_entry`]; `Unsupported` also if emberkeep has no such database.
-pub fn check(origin: &Origin, db: Option<u32>, len_max: u64) -> Result<About> {
+pub(super) fn check(origin: &Origin, db: Option<u32>, len_max: u64) -> Result<About> {
     let mut about = About { run_id: "a pipe".into(), ..About::default() };
     let Origin::File(path) = origin else { return Ok(about) };
     if !origin.is_repeatable() {

@@ -15,7 +15,7 @@ use super::{
     target::{ResumeProbe, Target},
 };
 use crate::{
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
     sync::{Mutex, MutexGuard},
 };
 

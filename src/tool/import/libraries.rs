@@ -1,6 +1,6 @@
 //! Reads the function libraries of a source, and loads them into a target.
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{
     connection::{Connection, Trouble},

@@ -38,7 +38,7 @@
     reason = "it talks to real servers, in real time, and keeps a file of its own"
 )]
 
-pub mod address;
+pub(crate) mod address;
 mod clock;
 mod compare;
 pub(super) mod connection;
@@ -53,7 +53,7 @@ pub(crate) mod interrupt;
 pub(super) mod libraries;
 pub(super) mod name;
 pub(crate) mod omissions;
-pub mod origin;
+pub(crate) mod origin;
 mod page;
 mod refusal;
 mod report;
@@ -69,12 +69,12 @@ pub(crate) mod writes;
 
 use std::{path::PathBuf, thread, time::Duration};
 
+pub(crate) use self::report::Report;
 use self::{
     address::Address, connection::Trouble, copy::Copy, interrupt::Unfinished, omissions::Omissions,
     origin::Origin, state::State,
 };
-pub use self::{report::Report, state::Counts};
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 /// The first pause after a connection was lost; each further one is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -82,7 +82,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// What to copy, and how.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// What is read.
     pub source: Origin,
     /// The server that is written to.
@@ -101,23 +101,11 @@ pub struct Options {
     pub state: PathBuf,
 }
 
-/// Copies everything. Then the state file is removed.
+/// Runs an import. Also returns why keys may be missing, or have wrong TTLs, and what was left out.
 ///
 /// # Errors
-/// `InvalidArgument` if the state is of another import; `Behind` if the copy lacks something; else `Io`: the state is kept, and another call continues from
-/// there.
-pub fn run(options: &Options) -> Result<Report> {
-    let (report, doubt, omissions) = run_with_doubt(options, Unfinished::default())?;
-    all_doubts([doubt, omissions.text()]).map_or(Ok(report), |why| {
-        Err(Error::new(Code::Behind, format!("the import may be incomplete: {why}")))
-    })
-}
-
-/// Runs an import. Also returns why keys may be missing, or have wrong TTLs, and what was left out.
-pub(crate) fn run_with_doubt(
-    options: &Options,
-    unfinished: Unfinished,
-) -> Result<(Report, Option<String>, Omissions)> {
+/// `InvalidArgument` if the state is of another import; else `Io`: the state is kept, and another call continues from there.
+pub(crate) fn run(options: &Options, unfinished: Unfinished) -> Result<(Report, Option<String>, Omissions)> {
     let keeps_state = options.source.is_repeatable();
     let earlier = if keeps_state { State::load(options)? } else { None };
     let mut copy = Copy::new(options, keeps_state, earlier, unfinished);

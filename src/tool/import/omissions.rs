@@ -72,9 +72,4 @@ impl Omissions {
     pub(crate) fn messages(&self) -> impl Iterator<Item = (Omission, String)> {
         self.0.iter().map(|(kind, examples)| (*kind, format!("{}: {}", kind.meaning(), examples.join(", "))))
     }
-
-    /// All messages as one text, if there are any.
-    pub(crate) fn text(&self) -> Option<String> {
-        self.messages().map(|(_, message)| message).reduce(|one, other| format!("{one}; {other}"))
-    }
 }

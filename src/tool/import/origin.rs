@@ -3,11 +3,11 @@
 use std::{fmt, fs, path::PathBuf};
 
 use super::address::Address;
-use crate::node::error::Result;
+use crate::error::Result;
 
 /// Where the keys come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// A running server.
     Server(Address),
     /// A file, or a pipe with a name.
@@ -22,7 +22,7 @@ impl Origin {
     ///
     /// # Errors
     /// `InvalidArgument` if an address is malformed.
-    pub fn parse(text: &str) -> Result<Origin> {
+    pub(crate) fn parse(text: &str) -> Result<Origin> {
         match text {
             "-" => Ok(Origin::Stdin),
             _ if text.contains([':', '@'])

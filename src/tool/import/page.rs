@@ -13,10 +13,10 @@ use super::{
     storing::{Batch, Storing},
     target::Entry,
 };
-use crate::node::{error::Error, export::Part, skew::Skew};
+use crate::{error::Error, export::Part, node::skew::Skew};
 
 /// A file that is being read.
-pub struct Reading {
+pub(super) struct Reading {
     pub about: About,
     pub input: Input,
     /// Keys that were read to their end, in this run.
@@ -28,7 +28,7 @@ pub struct Reading {
 impl Reading {
     /// Reads the next page, unless the last one is still to be acknowledged. Skips the first `done` keys of the file, and those of
     /// other databases than `db`.
-    pub fn fill(&mut self, done: u64, page_keys: u64, db: Option<u32>) -> Result<(), Error> {
+    pub(super) fn fill(&mut self, done: u64, page_keys: u64, db: Option<u32>) -> Result<(), Error> {
         if !self.page.is_empty() {
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl Reading {
 
 impl Storing<'_> {
     /// Stores entries of a file.
-    pub fn copy_entries(&mut self, page: &[input::Entry]) -> Result<(), Trouble> {
+    pub(super) fn copy_entries(&mut self, page: &[input::Entry]) -> Result<(), Trouble> {
         for of_db in page.chunk_by(|a, b| a.db == b.db) {
             let (db, mut batch) = (of_db[0].db, Batch::with_capacity(of_db.len()));
             for input::Entry { key, value, expires, is_protected, .. } in of_db {
@@ -78,7 +78,7 @@ impl Storing<'_> {
     }
 
     /// Notes those of these keys that the server never evicts.
-    pub fn note_protections(
+    pub(super) fn note_protections(
         &mut self,
         source: &mut Source,
         db: u32,
@@ -92,7 +92,12 @@ impl Storing<'_> {
     }
 
     /// Reads the values of keys from a server, and stores them.
-    pub fn copy_keys(&mut self, source: &mut Source, db: u32, keys: &[Vec<u8>]) -> Result<(), Trouble> {
+    pub(super) fn copy_keys(
+        &mut self,
+        source: &mut Source,
+        db: u32,
+        keys: &[Vec<u8>],
+    ) -> Result<(), Trouble> {
         let (mut strings, mut collections) = (Vec::new(), Vec::new());
         for (key, kind) in keys.iter().zip(source.kinds(keys)?) {
             match kind {

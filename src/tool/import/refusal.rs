@@ -27,7 +27,7 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    pub fn of(error: &str) -> Refusal {
+    pub(super) fn of(error: &str) -> Refusal {
         match error.split(' ').next().unwrap_or_default() {
             "MOVED" | "READONLY" => Refusal::Elsewhere,
             "ASK" => Refusal::Migrated,
@@ -44,17 +44,17 @@ impl Refusal {
     }
 
     /// Whether a copy sends the command again at once, to the node that has its slot then.
-    pub fn is_rerouted(self) -> bool {
+    pub(super) fn is_rerouted(self) -> bool {
         matches!(self, Refusal::Elsewhere | Refusal::Migrated | Refusal::Unsettled | Refusal::OutcomeUnknown)
     }
 
     /// Whether the refusal ends by itself, so that a new connection may succeed.
-    pub fn ends_by_itself(self) -> bool {
+    pub(super) fn ends_by_itself(self) -> bool {
         matches!(self, Refusal::Unsettled | Refusal::Unavailable | Refusal::Busy)
     }
 
     /// Whether the refusal concerns the server or the login, and so is not counted against one key.
-    pub fn concerns_all_keys(self) -> bool {
+    pub(super) fn concerns_all_keys(self) -> bool {
         matches!(
             self,
             Refusal::Unavailable | Refusal::Busy | Refusal::Full | Refusal::Denied | Refusal::GroupExists

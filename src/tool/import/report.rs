@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::state::Counts;
-use crate::config::units::{show_bytes, show_span};
+use crate::settings::units::{show_bytes, show_span};
 
 /// The end of an import.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub(crate) struct Report {
     /// The results for all keys, over all runs.
     pub counts: Counts,
     /// Time that all runs took together.
@@ -18,12 +18,12 @@ pub struct Report {
 
 impl Report {
     /// Whether the target has received every key that it lacked.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.counts.refused == 0 && self.counts.evicted == 0 && self.counts.skipped.is_empty()
     }
 
     /// For people. Each line ends with a newline.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let Counts { copied, bytes, already_there, expired, skipped, refused, evicted, .. } = &self.counts;
         let took = show_span(Duration::from_millis(self.elapsed.as_millis() as u64));
         let mut text = format!("copied         {copied} keys, {}, in {took}\n", show_bytes(*bytes));
@@ -47,7 +47,7 @@ impl Report {
     }
 
     /// For programs.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let mut json = json!(self.counts);
         json["seconds"] = json!(self.elapsed.as_secs_f64());
         json["whole"] = json!(self.is_whole());

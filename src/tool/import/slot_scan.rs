@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{SLOTS, slot_of};
+use emberkeep_client::internal::{SLOTS, slot_of};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -31,7 +31,7 @@ const FRUITLESS_MAX: u32 = 20;
 /// Which slots were read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SlotScan {
+pub(crate) struct SlotScan {
     done: Slots,
     /// The slots of the current visit that have not moved so far.
     visiting: Slots,
@@ -52,7 +52,7 @@ pub struct SlotScan {
 }
 
 /// The primary of a visit.
-pub struct Visit {
+pub(crate) struct Visit {
     pub source: Source,
     pub about: About,
     /// Other primaries have keys too.
@@ -61,7 +61,7 @@ pub struct Visit {
 
 impl SlotScan {
     /// Begins the next visit, or continues an interrupted one. `None`: all slots are done.
-    pub fn next(&mut self, seed: &Address) -> Result<Option<Visit>, Trouble> {
+    pub(crate) fn next(&mut self, seed: &Address) -> Result<Option<Visit>, Trouble> {
         let begun = Instant::now();
         self.uncovered = Slots::default();
         while self.left() > 0 {
@@ -87,7 +87,7 @@ impl SlotScan {
     }
 
     /// After the last visit: why keys may be missing.
-    pub fn doubt(&self, seed: &Address) -> Option<String> {
+    pub(crate) fn doubt(&self, seed: &Address) -> Option<String> {
         let count = self.uncovered.len();
         (count > 0)
             .then(|| format!("no node that {seed} knows serves {count} of the slots"))
@@ -143,18 +143,18 @@ impl SlotScan {
     }
 
     /// Whether a visit is under way, and has slots left.
-    pub fn is_visiting(&self) -> bool {
+    pub(crate) fn is_visiting(&self) -> bool {
         !self.visiting.is_empty()
     }
 
     /// Whether the current visit is the one that was under way `before`, so that its cursor is still valid. A state of preview 2
     /// has a cursor, and no slots.
-    pub fn continues(&self, before: &SlotScan) -> bool {
+    pub(crate) fn continues(&self, before: &SlotScan) -> bool {
         self.visits == before.visits || *before == SlotScan::default() && self.visiting == Slots::all()
     }
 
     /// Whether no slot is done.
-    pub fn is_at_start(&self) -> bool {
+    pub(crate) fn is_at_start(&self) -> bool {
         self.done.is_empty()
     }
 
@@ -164,17 +164,17 @@ impl SlotScan {
     }
 
     /// Whether this visit reads the key.
-    pub fn wants(&self, key: &[u8]) -> bool {
+    pub(crate) fn wants(&self, key: &[u8]) -> bool {
         self.has(slot_of(key))
     }
 
     /// Whether this visit reads the slot.
-    pub fn has(&self, slot: u16) -> bool {
+    pub(crate) fn has(&self, slot: u16) -> bool {
         self.visiting.has(slot)
     }
 
     /// Gives up the slots that have moved, even if they are back. To be called after each page.
-    pub fn watch(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
+    pub(crate) fn watch(&mut self, visit: &mut Visit) -> Result<(), Trouble> {
         // Another set may join a single Emberkeep at any time.
         if visit.about.is_cluster || visit.about.server_name == name::PRODUCT {
             self.visiting.keep(&visit.source.served_slots()?.since(self.since));
@@ -189,7 +189,7 @@ impl SlotScan {
     }
 
     /// Ends a visit whose scan is complete.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         (self.fruitless, self.halvings) = match self.visiting.is_empty() {
             true => (self.fruitless + 1, self.halvings + 1),
             false => (0, self.halvings.saturating_sub(1)),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use emberkeep_client::{Address as Place, resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_client::internal::{Address as Place, Shards, resp::Value as Reply, slot_of};
 use emberkeep_storage::DataType;
 
 use super::{
@@ -16,7 +16,7 @@ use crate::{
 
 /// The server that is copied from.
 #[derive(Debug)]
-pub struct Source {
+pub(crate) struct Source {
     pub(super) connection: Connection,
     db: Option<u32>,
     /// A transaction may have keys of one slot only.
@@ -28,13 +28,13 @@ pub struct Source {
 }
 
 /// Keys that one SCAN requests.
-pub const PAGE_KEYS: u64 = 500;
+pub(crate) const PAGE_KEYS: u64 = 500;
 /// Bytes of values that are requested at once. A single value may be larger.
-pub const BATCH_BYTES: u64 = 8 << 20;
+pub(crate) const BATCH_BYTES: u64 = 8 << 20;
 
 /// What a server reports about itself in INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
+pub(crate) struct About {
     /// Changes with each start; empty if the server does not report it.
     pub run_id: String,
     /// The product; empty for Redis, which does not name itself.
@@ -58,7 +58,7 @@ pub struct About {
 
 /// How many keys a database has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Keys {
+pub(crate) struct Keys {
     /// All keys.
     pub all: u64,
     /// The keys that expire.
@@ -67,7 +67,7 @@ pub struct Keys {
 
 /// A reply to SCAN.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Page {
+pub(crate) struct Page {
     /// Where the next page begins; 0 after the last page.
     pub cursor: u64,
     /// May hold a key that another page held too.
@@ -76,7 +76,7 @@ pub struct Page {
 
 /// The type of the value of a key.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A string, with its length in bytes.
     Text(u64),
     /// A hash, a list, a set or a sorted set.
@@ -91,7 +91,7 @@ pub enum Kind {
 
 /// A string with its attributes.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Text {
+pub(crate) struct Text {
     pub value: Vec<u8>,
     /// Its [`Lifetime`] in milliseconds; `None`: until it is deleted.
     pub expires: Option<u64>,
@@ -100,7 +100,7 @@ pub struct Text {
 
 /// A value as it was read.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Value {
+pub(crate) enum Value {
     /// A string.
     Text(Text),
     /// The key has expired or was deleted meanwhile.
@@ -113,7 +113,7 @@ pub enum Value {
 
 /// How to request the lifetime of a value.
 #[derive(Clone, Copy, Debug)]
-pub enum Lifetime {
+pub(crate) enum Lifetime {
     /// The remaining time. Every server supports it, and clocks do not matter.
     Left,
     /// The exact end, in milliseconds since 1970. Requires Redis 7.0.
@@ -121,7 +121,7 @@ pub enum Lifetime {
 }
 
 impl Lifetime {
-    pub fn command(self) -> &'static str {
+    pub(crate) fn command(self) -> &'static str {
         match self {
             Lifetime::Left => "PTTL",
             Lifetime::End => "PEXPIRETIME",
@@ -130,7 +130,7 @@ impl Lifetime {
 }
 
 /// Groups keys so that the values of each group can be requested at once.
-pub fn batches<K>(keys: impl IntoIterator<Item = (K, u64)>) -> Vec<Vec<K>> {
+pub(crate) fn batches<K>(keys: impl IntoIterator<Item = (K, u64)>) -> Vec<Vec<K>> {
     let (mut batches, mut bytes) = (vec![Vec::new()], 0);
     for (key, len) in keys {
         if bytes + len > BATCH_BYTES && bytes > 0 {
@@ -149,7 +149,7 @@ impl Source {
     ///
     /// # Errors
     /// See [`Connection::open`].
-    pub fn open(address: &Address) -> Result<Source, Trouble> {
+    pub(crate) fn open(address: &Address) -> Result<Source, Trouble> {
         Connection::open("source", address).map(Source::on)
     }
 
@@ -184,24 +184,24 @@ impl Source {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn about(&mut self) -> Result<About, Trouble> {
+    pub(crate) fn about(&mut self) -> Result<About, Trouble> {
         let about = about(&mut self.connection, &["server", "keyspace", "replication"])?;
         (self.is_cluster, self.has_content_types) = (about.is_cluster, about.server_name == name::PRODUCT);
         Ok(about)
     }
 
     /// As [`Connection::shards`].
-    pub fn shards(&mut self) -> Result<Shards, Trouble> {
+    pub(crate) fn shards(&mut self) -> Result<Shards, Trouble> {
         self.connection.shards()
     }
 
     /// As [`Connection::clock_doubt`].
-    pub fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
+    pub(crate) fn clock_doubt(&mut self) -> Result<Option<String>, Trouble> {
         self.connection.clock_doubt()
     }
 
     /// Lets a replica in a cluster answer reads itself.
-    pub fn read_here(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn read_here(&mut self) -> Result<(), Trouble> {
         self.connection.ask(&[b"READONLY"]).map(drop)
     }
 
@@ -213,24 +213,24 @@ impl Source {
     }
 
     /// As [`is_only_primary`].
-    pub fn is_only_primary(&mut self, shards: &Shards) -> Result<bool, Trouble> {
+    pub(crate) fn is_only_primary(&mut self, shards: &Shards) -> Result<bool, Trouble> {
         is_only_primary(&mut self.connection, shards)
     }
 
     /// The slots of the set of an Emberkeep, as text. `None` if it hides the keys of some of them.
-    pub fn visible_slots(&mut self) -> Result<Option<String>, Trouble> {
+    pub(crate) fn visible_slots(&mut self) -> Result<Option<String>, Trouble> {
         let info = self.connection.text("INFO", "cluster")?;
         let is_whole = field(&info, "emberkeep_withheld_slots").is_none_or(|count| count == "0");
         Ok(is_whole.then(|| field(&info, "emberkeep_own_slots").unwrap_or_default().to_owned()))
     }
 
     /// The slots of the keys that were reported as moved since the last call.
-    pub fn take_redirected(&mut self) -> Slots {
+    pub(crate) fn take_redirected(&mut self) -> Slots {
         std::mem::take(&mut self.redirected)
     }
 
     /// Chooses the database of the following reads.
-    pub fn select(&mut self, db: u32) -> Result<(), Trouble> {
+    pub(crate) fn select(&mut self, db: u32) -> Result<(), Trouble> {
         if self.db != Some(db) {
             self.connection.ask(&[b"SELECT", db.to_string().as_bytes()])?;
             self.db = Some(db);
@@ -239,19 +239,19 @@ impl Source {
     }
 
     /// Why the content types of its strings are unknown, if [`about`](Self::about) has found an Emberkeep that is too old.
-    pub fn hidden_content_types(&mut self) -> Result<Option<String>, Trouble> {
+    pub(crate) fn hidden_content_types(&mut self) -> Result<Option<String>, Trouble> {
         let is_old = self.has_content_types && self.connection.lacks("OBJECT|MEDIATYPE")?;
         Ok(is_old
             .then(|| format!("{} runs release 0.3.0 or older, so upgrade it first", self.connection.name)))
     }
 
     /// Whether `BLESS` of Redis 8.12 protects any of its keys from eviction.
-    pub fn has_protected_keys(&mut self) -> Result<bool, Trouble> {
+    pub(crate) fn has_protected_keys(&mut self) -> Result<bool, Trouble> {
         Ok(number(&self.connection.text("INFO", "stats")?, "blessed_keys") > 0)
     }
 
     /// Whether each of these keys is protected. One about which the server refuses to answer counts as protected.
-    pub fn are_protected(&mut self, keys: &[Vec<u8>]) -> Result<Vec<bool>, Trouble> {
+    pub(crate) fn are_protected(&mut self, keys: &[Vec<u8>]) -> Result<Vec<bool>, Trouble> {
         keys.iter().for_each(|key| self.connection.stage(&[b"BLESS", b"GET", key]));
         let is_protected = |reply: &Reply| match reply {
             Reply::Array(flags) => !flags.is_empty(),
@@ -265,7 +265,13 @@ impl Source {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn scan(&mut self, db: u32, cursor: u64, pattern: Option<&str>, count: u64) -> Result<Page, Trouble> {
+    pub(crate) fn scan(
+        &mut self,
+        db: u32,
+        cursor: u64,
+        pattern: Option<&str>,
+        count: u64,
+    ) -> Result<Page, Trouble> {
         self.select(db)?;
         let (cursor, count) = (cursor.to_string(), count.to_string());
         let mut words = vec![&b"SCAN"[..], cursor.as_bytes(), b"COUNT", count.as_bytes()];
@@ -280,7 +286,7 @@ impl Source {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn kinds(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Kind>, Trouble> {
+    pub(crate) fn kinds(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Kind>, Trouble> {
         for key in keys {
             self.connection.stage(&[b"TYPE", key]);
             self.connection.stage(&[b"STRLEN", key]);
@@ -310,7 +316,7 @@ impl Source {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn values(&mut self, keys: &[&[u8]], lifetime: Lifetime) -> Result<Vec<Value>, Trouble> {
+    pub(crate) fn values(&mut self, keys: &[&[u8]], lifetime: Lifetime) -> Result<Vec<Value>, Trouble> {
         let (command, width) = (lifetime.command(), 2 + usize::from(self.has_content_types));
         let groups: Vec<&[&[u8]]> =
             keys.chunks(if self.is_cluster { 1 } else { keys.len().max(1) }).collect();
@@ -384,7 +390,7 @@ impl Source {
 ///
 /// # Errors
 /// `Lost` or `Fatal`.
-pub fn about(connection: &mut Connection, sections: &[&str]) -> Result<About, Trouble> {
+pub(crate) fn about(connection: &mut Connection, sections: &[&str]) -> Result<About, Trouble> {
     let mut about = About::default();
     for section in sections {
         let text = connection.text("INFO", section)?;
@@ -398,7 +404,7 @@ pub fn about(connection: &mut Connection, sections: &[&str]) -> Result<About, Tr
 
 impl About {
     /// Why this server may lack writes.
-    pub fn doubt(&self, server: &Address) -> Option<String> {
+    pub(crate) fn doubt(&self, server: &Address) -> Option<String> {
         let what = "is a replica without contact to a primary, so it may lack the latest writes";
         (self.is_replica && !self.follows).then(|| format!("{server} {what}"))
     }
@@ -462,7 +468,7 @@ fn served_slots(connection: &mut Connection) -> Result<Option<ServedSince>, Trou
 }
 
 /// Whether this server is the only primary of its cluster. It may know itself by an address that does not work from here.
-pub fn is_only_primary(connection: &mut Connection, shards: &Shards) -> Result<bool, Trouble> {
+pub(crate) fn is_only_primary(connection: &mut Connection, shards: &Shards) -> Result<bool, Trouble> {
     Ok(shards.nodes().len() == 1 && served_slots(connection)?.is_none_or(|served| !served.all().is_empty()))
 }
 
@@ -475,7 +481,7 @@ fn own_slots(nodes: &str) -> Slots {
     slots.remove(
         &fields()
             .filter_map(|field| field.strip_prefix('[')?.split_once("->-")?.0.parse().ok())
-            .filter(|slot| *slot < emberkeep_client::SLOTS)
+            .filter(|slot| *slot < emberkeep_client::internal::SLOTS)
             .collect(),
     );
     slots

@@ -7,13 +7,13 @@ use tempfile::SpooledTempFile;
 
 use super::{connection::Trouble, source::BATCH_BYTES};
 use crate::{
-    node::export::{Elements, Part},
+    export::{Elements, Part},
     rdb::collection::{Dialect, Encoder},
 };
 
 /// The elements of one collection, in parts.
 #[derive(Debug)]
-pub struct Spool {
+pub(crate) struct Spool {
     /// All parts but the last one, each prefixed with its length.
     file: SpooledTempFile,
     parts: u64,
@@ -23,7 +23,7 @@ pub struct Spool {
 }
 
 impl Spool {
-    pub fn new(data_type: DataType) -> Spool {
+    pub(crate) fn new(data_type: DataType) -> Spool {
         let file = SpooledTempFile::new(BATCH_BYTES as usize);
         Spool {
             file,
@@ -33,11 +33,11 @@ impl Spool {
         }
     }
 
-    pub fn data_type(&self) -> DataType {
+    pub(crate) fn data_type(&self) -> DataType {
         self.last.data_type()
     }
 
-    pub fn push(&mut self, element: &Element<'_>) -> Result<(), Trouble> {
+    pub(crate) fn push(&mut self, element: &Element<'_>) -> Result<(), Trouble> {
         if !self.last.has_room(element) {
             let full = self.last.take();
             self.file.write_all(&full.bytes().len().to_le_bytes()).map_err(Trouble::no_scratch)?;
@@ -50,7 +50,7 @@ impl Spool {
     }
 
     /// Returns the parts, labelled with this key.
-    pub fn into_parts(
+    pub(crate) fn into_parts(
         mut self,
         db: u32,
         key: &[u8],

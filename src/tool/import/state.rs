@@ -13,7 +13,7 @@ use std::{
     path::Path,
 };
 
-use emberkeep_client::input::FILE_LEN_MAX;
+use emberkeep_client::internal::input::FILE_LEN_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -23,7 +23,7 @@ use super::{
     slot_scan::SlotScan,
     target::{ResumeProbe, Target},
 };
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 const VERSION: u32 = 1;
 /// Names of keys that are kept for each list of the report.
@@ -35,7 +35,7 @@ pub(super) const REASON_CHARS_MAX: usize = 120;
 
 /// What the file holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
+pub(super) struct State {
     version: u32,
     /// Source, target and options; another import must not continue from here.
     job: Job,
@@ -79,7 +79,7 @@ struct Job {
 
 /// The results for keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Stored and acknowledged.
     pub copied: u64,
     /// Bytes of their values.
@@ -102,19 +102,19 @@ pub struct Counts {
 
 impl Counts {
     /// Counts a key of a type that is not copied.
-    pub fn skip(&mut self, db: u32, key: &[u8], kind: &str) {
+    pub(crate) fn skip(&mut self, db: u32, key: &[u8], kind: &str) {
         *self.skipped.entry(kind.to_owned()).or_default() += 1;
         note(&mut self.skipped_names, || format!("{} ({kind})", name(db, key)));
     }
 
     /// Counts a key that the target refused.
-    pub fn refuse(&mut self, db: u32, key: &[u8], why: &str) {
+    pub(crate) fn refuse(&mut self, db: u32, key: &[u8], why: &str) {
         self.refused += 1;
         note(&mut self.refused_names, || format!("{}: {}", name(db, key), shortened(why, REASON_CHARS_MAX)));
     }
 
     /// All keys that were processed.
-    pub fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.copied + self.already_there + self.expired + self.refused + self.skipped.values().sum::<u64>()
     }
 }
@@ -140,7 +140,7 @@ pub(super) fn shortened(text: &str, chars_max: usize) -> String {
 
 impl State {
     /// The beginning of an import.
-    pub fn new(options: &Options) -> State {
+    pub(super) fn new(options: &Options) -> State {
         State {
             version: VERSION,
             job: Job::of(options),
@@ -159,7 +159,7 @@ impl State {
     }
 
     /// Deletes the unfinished collection from the target, if there is one.
-    pub fn discard_unfinished(&mut self, target: &mut Target) -> Result<(), Trouble> {
+    pub(super) fn discard_unfinished(&mut self, target: &mut Target) -> Result<(), Trouble> {
         if let Some((db, key)) = self.unfinished.as_ref().map(ResumeProbe::key) {
             target.discard(db, &key)?;
         }
@@ -168,7 +168,7 @@ impl State {
     }
 
     /// Adds what the target has evicted since its counter was last read.
-    pub fn count_evicted(&mut self, counter: u64) {
+    pub(super) fn count_evicted(&mut self, counter: u64) {
         // A smaller counter started again at 0, together with the target.
         self.counts.evicted += counter.checked_sub(self.evicted_seen).unwrap_or(counter);
         self.evicted_seen = counter;
@@ -178,7 +178,7 @@ impl State {
     ///
     /// # Errors
     /// `InvalidArgument` if the file is of another import or is incomplete, `Io` if it cannot be read.
-    pub fn load(options: &Options) -> Result<Option<State>> {
+    pub(super) fn load(options: &Options) -> Result<Option<State>> {
         let path = &options.state;
         let shown = path.display();
         let mut bytes = Vec::new();
@@ -211,7 +211,7 @@ impl State {
     ///
     /// # Errors
     /// `Io`.
-    pub fn save(&self, path: &Path) -> Result<()> {
+    pub(super) fn save(&self, path: &Path) -> Result<()> {
         let failed = |e: io::Error| {
             Error::new(Code::Io, format!("cannot write {}: {e}; --state names another place", path.display()))
         };
@@ -232,7 +232,7 @@ impl State {
     ///
     /// # Errors
     /// `Io`.
-    pub fn remove(path: &Path) -> Result<()> {
+    pub(super) fn remove(path: &Path) -> Result<()> {
         match fs::remove_file(path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::new(
                 Code::Io,

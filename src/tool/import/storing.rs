@@ -13,11 +13,11 @@ use super::{
     target::{Entry, ResumeProbe, Stored, Target},
     upload::{CHANGED, Upload},
 };
-use crate::{node::export::Part, rdb::payload};
+use crate::{export::Part, rdb::payload};
 
 /// The progress of a collection that comes in several parts. It carries over to the next page.
 #[derive(Debug, Default)]
-pub enum Progress {
+pub(super) enum Progress {
     /// No part is written.
     #[default]
     Waiting,
@@ -32,7 +32,7 @@ pub enum Progress {
 }
 
 /// A page that is being stored. After a failure the whole page is repeated.
-pub struct Storing<'a> {
+pub(super) struct Storing<'a> {
     pub target: &'a mut Target,
     pub state: &'a mut State,
     /// The state file. `None` if no later run can resume.
@@ -47,11 +47,11 @@ pub struct Storing<'a> {
 }
 
 /// Entries of one database that go to the target together.
-pub type Batch<'k> = Vec<Entry<'k>>;
+pub(super) type Batch<'k> = Vec<Entry<'k>>;
 
 impl Storing<'_> {
     /// Adds a string to a batch.
-    pub fn string<'k>(&mut self, db: u32, entry: Entry<'k>, batch: &mut Batch<'k>) {
+    pub(super) fn string<'k>(&mut self, db: u32, entry: Entry<'k>, batch: &mut Batch<'k>) {
         match self.target.too_long(entry.key, entry.value.len() as u64) {
             Some(why) => self.counts.refuse(db, entry.key, &why),
             None => batch.push(entry),
@@ -59,12 +59,12 @@ impl Storing<'_> {
     }
 
     /// Counts a key of a type that is not copied.
-    pub fn skip(&mut self, db: u32, key: &[u8], kind: &str) {
+    pub(super) fn skip(&mut self, db: u32, key: &[u8], kind: &str) {
         self.counts.skip(db, key, kind);
         self.omit(Omission::Types, db, key);
     }
 
-    pub fn omit(&mut self, kind: Omission, db: u32, key: &[u8]) {
+    pub(super) fn omit(&mut self, kind: Omission, db: u32, key: &[u8]) {
         self.state.omissions.note(kind, name(db, key));
     }
 
@@ -77,7 +77,7 @@ impl Storing<'_> {
     }
 
     /// Counts a key that has a string of this length, which was not read.
-    pub fn too_long(&mut self, db: u32, key: &[u8], len: u64) -> Result<(), Trouble> {
+    pub(super) fn too_long(&mut self, db: u32, key: &[u8], len: u64) -> Result<(), Trouble> {
         self.discard()?;
         let why = self.target.too_long(key, len);
         self.counts.refuse(db, key, why.as_deref().unwrap_or("it is too long"));
@@ -85,7 +85,12 @@ impl Storing<'_> {
     }
 
     /// Adds a small collection to a batch. Any other part is stored now, after the batch.
-    pub fn part<'k>(&mut self, key: &'k [u8], part: &Part, batch: &mut Batch<'k>) -> Result<(), Trouble> {
+    pub(super) fn part<'k>(
+        &mut self,
+        key: &'k [u8],
+        part: &Part,
+        batch: &mut Batch<'k>,
+    ) -> Result<(), Trouble> {
         let (db, now, expires) = (part.database, self.target.now(), part.deadline.map(|at| at.0));
         let alive = part.elements.iter().filter(|element| element.deadline.is_none_or(|at| at.0 > now));
         let (bytes, len_max) = (part.elements.content_len(), self.target.bulk_len_max() as usize);
@@ -172,7 +177,7 @@ impl Storing<'_> {
     }
 
     /// Stores the entries of a batch that have not expired, and empties it.
-    pub fn flush(&mut self, db: u32, batch: &mut Batch<'_>) -> Result<(), Trouble> {
+    pub(super) fn flush(&mut self, db: u32, batch: &mut Batch<'_>) -> Result<(), Trouble> {
         let (now, all) = (self.target.now(), batch.len());
         batch.retain(|entry| entry.expires.is_none_or(|at| at > now));
         self.counts.expired += (all - batch.len()) as u64;

@@ -5,10 +5,10 @@
 
 use std::time::UNIX_EPOCH;
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 use emberkeep_storage::{
     DataType, Element,
-    stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
+    internal::stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
 };
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     source::{BATCH_BYTES, bulks},
     spool::Spool,
 };
-use crate::node::export::Elements;
+use crate::export::Elements;
 
 const PAGE_MAX: u64 = 1000;
 /// The name of a temporary consumer group, which creates a stream without entries.

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{Address as NodeAddress, resp::Value as Reply, slot_of, transport::Shards};
+use emberkeep_client::internal::{Address as NodeAddress, Shards, resp::Value as Reply, slot_of};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
@@ -23,11 +23,9 @@ use super::{
     source::{self, About, Source},
 };
 use crate::{
+    error::{KEY_SETTING, VALUE_SETTING},
     name,
-    node::{
-        error::{KEY_SETTING, VALUE_SETTING},
-        skew::Skew,
-    },
+    node::skew::Skew,
 };
 
 /// How long entries are sent again while no node takes them, and the pause in between.
@@ -45,7 +43,7 @@ const PROBES: usize = 8;
 
 /// The server that is copied to.
 #[derive(Debug)]
-pub struct Target {
+pub(super) struct Target {
     /// The node that was named.
     seed: Address,
     shards: Shards,
@@ -64,19 +62,19 @@ pub struct Target {
 
 /// A key that the target had. If it is gone after an interruption, so may be the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResumeProbe {
+pub(super) struct ResumeProbe {
     db: u32,
     key64: String,
     expires: Option<u64>,
 }
 
 impl ResumeProbe {
-    pub fn new(db: u32, key: &[u8], expires: Option<u64>) -> ResumeProbe {
+    pub(super) fn new(db: u32, key: &[u8], expires: Option<u64>) -> ResumeProbe {
         ResumeProbe { db, key64: URL_SAFE_NO_PAD.encode(key), expires }
     }
 
     /// Its database and its key.
-    pub fn key(&self) -> (u32, Vec<u8>) {
+    pub(super) fn key(&self) -> (u32, Vec<u8>) {
         (self.db, URL_SAFE_NO_PAD.decode(&self.key64).unwrap_or_default())
     }
 }
@@ -93,7 +91,7 @@ pub(super) struct Node {
 
 /// An entry to store.
 #[derive(Debug)]
-pub struct Entry<'k> {
+pub(super) struct Entry<'k> {
     /// Its key.
     pub key: &'k [u8],
     /// Its value.
@@ -111,7 +109,7 @@ pub struct Entry<'k> {
 }
 
 impl<'k> Entry<'k> {
-    pub fn string(
+    pub(super) fn string(
         key: &'k [u8],
         value: Cow<'k, [u8]>,
         content_type: Option<String>,
@@ -128,7 +126,7 @@ impl<'k> Entry<'k> {
         }
     }
 
-    pub fn into_fingerprint(self) -> Fingerprint {
+    pub(super) fn into_fingerprint(self) -> Fingerprint {
         self.collection.unwrap_or_else(|| {
             Fingerprint::of_string(&self.value, self.content_type.as_deref(), self.expires)
         })
@@ -137,7 +135,7 @@ impl<'k> Entry<'k> {
 
 /// The target's reply for one entry.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Stored {
+pub(super) enum Stored {
     /// The entry is stored.
     Copied,
     /// The key existed already, and was not changed.
@@ -151,7 +149,7 @@ impl Target {
     ///
     /// # Errors
     /// See [`Connection::open`]; `Fatal` also if this is not emberkeep, or is the source itself.
-    pub fn open(options: &Options, source: &About) -> Result<Target, Trouble> {
+    pub(super) fn open(options: &Options, source: &About) -> Result<Target, Trouble> {
         let mut connection = Connection::open("target", &options.target)?;
         let about = source::about(&mut connection, &["server", "replication"])?;
         check(options, source, &about)?;
@@ -250,7 +248,7 @@ impl Target {
     }
 
     /// The longest key or value that it takes.
-    pub fn bulk_len_max(&self) -> u64 {
+    pub(super) fn bulk_len_max(&self) -> u64 {
         self.bulk_len_max
     }
 
@@ -258,7 +256,7 @@ impl Target {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn evicted(&mut self) -> Result<u64, Trouble> {
+    pub(super) fn evicted(&mut self) -> Result<u64, Trouble> {
         let is_first = self.evicted.0.is_empty();
         for place in self.shards.nodes().to_vec() {
             let now = source::about(&mut self.node(&place)?.connection, &["stats"])?.evicted;
@@ -269,7 +267,7 @@ impl Target {
     }
 
     /// Why an entry of this size must not be sent, if it is too long: the target would close the connection.
-    pub fn too_long(&self, key: &[u8], value_len: u64) -> Option<String> {
+    pub(super) fn too_long(&self, key: &[u8], value_len: u64) -> Option<String> {
         let (key_len, max) = (key.len() as u64, self.bulk_len_max);
         let (what, len, setting) =
             if key_len > max { ("key", key_len, KEY_SETTING) } else { ("value", value_len, VALUE_SETTING) };
@@ -278,7 +276,7 @@ impl Target {
 
     /// The target's time in milliseconds since 1970, late by at most one network delay. With it, neither a wrong
     /// clock here nor a repeated copy makes a lifetime longer.
-    pub fn now(&self) -> u64 {
+    pub(super) fn now(&self) -> u64 {
         self.clock.now().0
     }
 
@@ -287,7 +285,12 @@ impl Target {
     ///
     /// # Errors
     /// `Lost`: each may be stored or not. `Fatal` if the target refuses every entry.
-    pub fn store(&mut self, db: u32, entries: &[Entry<'_>], overwrite: bool) -> Result<Vec<Stored>, Trouble> {
+    pub(super) fn store(
+        &mut self,
+        db: u32,
+        entries: &[Entry<'_>],
+        overwrite: bool,
+    ) -> Result<Vec<Stored>, Trouble> {
         let mut results = Vec::from_iter(entries.iter().map(|_| None));
         let mut why = NO_OWNER.to_owned();
         self.rerouting(|target| {
@@ -342,7 +345,7 @@ impl Target {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn has_lost(&mut self, probes: &[ResumeProbe]) -> Result<bool, Trouble> {
+    pub(super) fn has_lost(&mut self, probes: &[ResumeProbe]) -> Result<bool, Trouble> {
         for probe @ ResumeProbe { expires, .. } in probes {
             let (db, key) = probe.key();
             let owner = self.owner(&key);
@@ -399,7 +402,7 @@ impl Node {
     }
 
     pub(super) fn select(&mut self, db: u32) -> Result<(), Trouble> {
-        if db >= crate::node::DATABASES.into() {
+        if db >= crate::databases::DATABASES.into() {
             return Err(Trouble::fatal(format!(
                 "the source has keys in database {db}, which emberkeep lacks: copy the others with --db"
             )));

@@ -8,7 +8,7 @@
 
 use std::borrow::Cow;
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 use emberkeep_storage::{DataType, Element};
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
     stream,
     target::{NO_OWNER, Node, Stored, Target},
 };
-use crate::node::export::Part;
+use crate::export::Part;
 
 /// The deadline of an unfinished key.
 const UNFINISHED: u64 = 250_000_000_000_000;
@@ -25,10 +25,10 @@ const UNFINISHED: u64 = 250_000_000_000_000;
 const DRIFT_MAX: u64 = 30 * 86_400_000;
 
 /// Why a key is incomplete. It is not deleted, as it may hold what a client has written.
-pub const CHANGED: &str = "it was evicted or changed in the target during its copy";
+pub(crate) const CHANGED: &str = "it was evicted or changed in the target during its copy";
 
 /// One part on its way to the target.
-pub struct Upload<'p> {
+pub(crate) struct Upload<'p> {
     pub part: &'p Part,
     /// The elements of the part that have not expired.
     pub elements: Vec<Element<'p>>,
@@ -56,7 +56,7 @@ impl Target {
     ///
     /// # Errors
     /// As [`Target::store`].
-    pub fn upload(
+    pub(super) fn upload(
         &mut self,
         upload: &Upload<'_>,
         mut claim: impl FnMut() -> Result<(), Trouble>,
@@ -96,7 +96,7 @@ impl Target {
     ///
     /// # Errors
     /// `Lost` or `Fatal`.
-    pub fn discard(&mut self, db: u32, key: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn discard(&mut self, db: u32, key: &[u8]) -> Result<(), Trouble> {
         let stored = self.watching(db, (key, b"LLEN"), |node, found| match found.is_unfinished(true) {
             true => node.transact(key, |connection| connection.stage(&[b"DEL", key])),
             false => Ok(Ok(Stored::AlreadyThere)),

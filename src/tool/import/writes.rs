@@ -5,16 +5,15 @@ use std::{
     ops::Range,
 };
 
-use emberkeep_client::resp::write_command;
-use emberkeep_storage::limits::DEADLINE_MAX;
+use emberkeep_client::internal::resp::write_command;
+use emberkeep_storage::internal::limits::DEADLINE_MAX;
 
 use super::{
     input::{Entry, Value, next_of_rdb},
     name::format_name,
 };
 use crate::{
-    node::{DATABASES, error::VALUE_SETTING, export::Part, size_limits::VALUE_SIZE_MAX},
-    rdb,
+    databases::DATABASES, error::VALUE_SETTING, export::Part, node::size_limits::VALUE_SIZE_MAX, rdb,
 };
 
 /// The longest command. No transaction writes more.
@@ -66,7 +65,7 @@ fn read_header(input: &mut impl BufRead, sign: u8, bytes: &mut Vec<u8>) -> io::R
 }
 
 impl Write {
-    pub fn of(db: u32, offset: u64, words: &[&[u8]]) -> Write {
+    pub(crate) fn of(db: u32, offset: u64, words: &[&[u8]]) -> Write {
         let mut bytes = Vec::new();
         write_command(&mut bytes, words);
         Write { db, offset, ..Write::read(&mut &bytes[..]).expect("it was just written") }
@@ -108,26 +107,26 @@ impl Write {
     }
 
     /// One of the first four words; empty if the command has fewer.
-    pub fn word(&self, at: usize) -> &[u8] {
+    pub(crate) fn word(&self, at: usize) -> &[u8] {
         &self.bytes[self.words[at].clone()]
     }
 
-    pub fn is(&self, names: &[&str]) -> bool {
+    pub(crate) fn is(&self, names: &[&str]) -> bool {
         names.iter().any(|name| self.word(0).eq_ignore_ascii_case(name.as_bytes()))
     }
 
     /// The first key, if the command has keys.
-    pub fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         self.word(if self.is(&["BLESS", "XGROUP", "BITOP", "MSETEX"]) { 2 } else { 1 })
     }
 
     /// Whether the command only advances the position.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.is(&["PING", "REPLCONF", "SELECT", "MULTI", "EXEC", "SCRIPT"])
     }
 
     /// A `FUNCTION` command in a form that may be repeated. The exception is `DELETE`, which then fails.
-    pub fn function(&self) -> Vec<&[u8]> {
+    pub(crate) fn function(&self) -> Vec<&[u8]> {
         match (&*self.word(1).to_ascii_uppercase(), self.word(2), self.word(3)) {
             (b"LOAD", code, b"") | (b"LOAD", _, code) => vec![b"FUNCTION", b"LOAD", b"REPLACE", code],
             (b"RESTORE", payload, policy) if !policy.eq_ignore_ascii_case(b"FLUSH") => {
@@ -155,12 +154,12 @@ pub(crate) struct Commands {
 
 impl Commands {
     /// Reads the next write. Fails with `UnexpectedEof` if the input ends first.
-    pub fn next(&mut self, input: &mut impl BufRead) -> io::Result<Write> {
+    pub(crate) fn next(&mut self, input: &mut impl BufRead) -> io::Result<Write> {
         self.next_renamed(input, |_| None)
     }
 
     /// As [`next`](Self::next). `original` returns the usual name of a command that the source knows under this other one.
-    pub fn next_renamed(
+    pub(crate) fn next_renamed(
         &mut self,
         input: &mut impl BufRead,
         original: impl Fn(&[u8]) -> Option<&'static str>,
@@ -193,7 +192,7 @@ pub(crate) struct Dump<R> {
 }
 
 impl<R: Read> Dump<R> {
-    pub fn new(input: R) -> io::Result<Dump<R>> {
+    pub(crate) fn new(input: R) -> io::Result<Dump<R>> {
         let mut reader = rdb::Reader::new(input)?;
         reader.limit_values(VALUE_SIZE_MAX);
         reader.read_collections();
@@ -202,7 +201,7 @@ impl<R: Read> Dump<R> {
     }
 
     /// Stores the whole dump. Calls `stored` with the number of keys of each batch.
-    pub fn store<S: Sink>(
+    pub(crate) fn store<S: Sink>(
         mut self,
         sink: &mut S,
         failed: impl Fn(io::Error) -> S::Error,
@@ -282,7 +281,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Adds a write, and returns whether the batch is full.
-    pub fn push(&mut self, write: Write) -> bool {
+    pub(crate) fn push(&mut self, write: Write) -> bool {
         self.bytes += write.bytes.len();
         let is_full =
             write.ends_transaction && (self.bytes >= BATCH_BYTES || self.writes.len() >= BATCH_WRITES);
@@ -290,12 +289,12 @@ impl Batch {
         is_full || self.bytes >= TRANSACTION_BYTES
     }
 
-    pub fn take(&mut self) -> Vec<Write> {
+    pub(crate) fn take(&mut self) -> Vec<Write> {
         std::mem::take(self).writes
     }
 
     /// Takes the writes, without a trailing transaction that was cut off.
-    pub fn take_complete(&mut self) -> Vec<Write> {
+    pub(crate) fn take_complete(&mut self) -> Vec<Write> {
         let mut writes = self.take();
         while writes.pop_if(|write| !write.ends_transaction).is_some() {}
         writes

@@ -5,17 +5,20 @@
 use std::{borrow::Cow, ops::ControlFlow};
 
 use emberkeep_storage::{
-    Key, Lsn, Reason, UnixMillis, compress,
-    offline::{
-        Encoding, Op, Payload,
-        content::Content,
-        walk::{Seen, walk},
+    Key, Lsn, UnixMillis,
+    internal::{
+        Reason, compress,
+        offline::{
+            Encoding, Op, Payload,
+            content::Content,
+            walk::{Seen, walk},
+        },
     },
 };
 use serde_json::{Map, Value, json};
 
 use super::{Tool, log::kind_name, say_in_use, text, typed, unwritten};
-use crate::node::{
+use crate::{
     date,
     error::{Error, Result},
 };
@@ -25,7 +28,7 @@ const KEYS_SHOWN: usize = 3;
 
 /// Which frames, and how much of them.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub(crate) struct Selection {
     /// From this LSN on.
     pub from: Option<u64>,
     /// Up to this LSN.
@@ -76,7 +79,7 @@ impl Tool<'_> {
     ///
     /// # Errors
     /// As [`Tool::wal_ls`].
-    pub fn wal_dump(&mut self, selection: &Selection) -> Result<u8> {
+    pub(crate) fn wal_dump(&mut self, selection: &Selection) -> Result<u8> {
         let directory = self.directory()?;
         say_in_use(&directory);
         let (json, out) = (self.json, &mut *self.out);

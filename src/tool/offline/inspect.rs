@@ -4,15 +4,15 @@ use std::path::Path;
 
 use emberkeep_storage::{
     ErrorKind,
-    offline::inspect::{Fact, Inspection, Soundness, inspect},
+    internal::offline::inspect::{Fact, Inspection, Soundness, inspect},
 };
 use serde_json::{Map, Value};
 
 use super::{DAMAGED, SOUND, TORN, Tool, say};
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
     export,
-    role::origin,
+    node::role::origin,
 };
 
 impl Tool<'_> {
@@ -20,7 +20,7 @@ impl Tool<'_> {
     ///
     /// # Errors
     /// `Unsupported` for a file that is not ours or of a newer version, `Io`.
-    pub fn inspect(&mut self, file: &Path, data_dir: Option<&Path>) -> Result<u8> {
+    pub(crate) fn inspect(&mut self, file: &Path, data_dir: Option<&Path>) -> Result<u8> {
         let found = match inspect(&self.vfs, file, data_dir) {
             Ok(found) => found,
             // The engine does not know the formats of exports and of `ORIGIN`.

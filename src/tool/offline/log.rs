@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use emberkeep_storage::{
     Error as EngineError,
-    offline::{
+    internal::offline::{
         Directory, Kind,
         segments::{State, log_files},
         statistics::Statistics,
@@ -16,25 +16,23 @@ use serde_json::{Value, json};
 
 use super::{BEYOND_REPAIR, DAMAGED, SOUND, TORN, Tool, say, say_in_use, text};
 use crate::{
-    config::units::show_bytes,
-    node::{
-        date,
-        error::{Code, Error, Result},
-    },
+    date,
+    error::{Code, Error, Result},
+    settings::units::show_bytes,
 };
 
 impl Tool<'_> {
     /// `wal ls`: the files of the log in order. If one is broken, the exit code is that of `verify`.
     ///
     /// # Errors
-    /// The errors of [`emberkeep_storage::offline`], and `Io` for the output.
-    pub fn wal_ls(&mut self) -> Result<u8> {
+    /// The errors of [`emberkeep_storage::internal::offline`], and `Io` for the output.
+    pub(crate) fn wal_ls(&mut self) -> Result<u8> {
         let directory = self.directory()?;
         let files = log_files(&directory).map_err(Error::from_engine)?;
         say_in_use(&directory);
         let code = if files.iter().any(|f| f.broken.is_some()) { self.judged()? } else { SOUND };
         if self.json {
-            let file = |f: &emberkeep_storage::offline::segments::LogFile| {
+            let file = |f: &emberkeep_storage::internal::offline::segments::LogFile| {
                 json!({"file": f.name, "state": state_name(f.state), "first_lsn": f.lsns.map(|l| l.0),
                        "last_lsn": f.lsns.map(|l| l.1), "bytes": f.bytes, "problem": f.broken})
             };
@@ -63,7 +61,7 @@ impl Tool<'_> {
     ///
     /// # Errors
     /// As [`Tool::wal_ls`].
-    pub fn wal_verify(&mut self, with_snapshot: bool) -> Result<u8> {
+    pub(crate) fn wal_verify(&mut self, with_snapshot: bool) -> Result<u8> {
         let directory = match self.directory() {
             // A damaged or missing MANIFEST is a result of the check, not a failure.
             Err(e) if e.code() == Code::CorruptRecord => {
@@ -100,7 +98,7 @@ impl Tool<'_> {
     ///
     /// # Errors
     /// As [`Tool::wal_ls`].
-    pub fn wal_stat(&mut self) -> Result<u8> {
+    pub(crate) fn wal_stat(&mut self) -> Result<u8> {
         let directory = self.directory()?;
         say_in_use(&directory);
         let mut sums = Statistics::default();
@@ -126,7 +124,7 @@ impl Tool<'_> {
     fn stat_text(&mut self, sums: &Statistics) -> Result<()> {
         let total = sums.total();
         let share = |bytes: u64| format!("{:.1} %", 100.0 * bytes as f64 / total.bytes.max(1) as f64);
-        let row = |name: &str, c: emberkeep_storage::offline::statistics::Count| {
+        let row = |name: &str, c: emberkeep_storage::internal::offline::statistics::Count| {
             vec![name.to_owned(), c.frames.to_string(), c.bytes.to_string(), share(c.bytes)]
         };
         let mut rows: Vec<_> = sums.kinds().map(|(kind, count)| row(kind_name(kind), count)).collect();

@@ -1,4 +1,4 @@
-//! The output of the offline tools: the results of `emberkeep_storage::offline` as text or as JSON, and as an exit
+//! The output of the offline tools: the results of `emberkeep_storage::internal::offline` as text or as JSON, and as an exit
 //! code.
 //!
 //! Only `repair` writes to a data directory, and only with `--yes`.
@@ -27,29 +27,32 @@ use std::{
     sync::Arc,
 };
 
-use emberkeep_storage::{Clock, SystemClock, offline::Directory, vfs::Vfs};
+use emberkeep_storage::{
+    Clock,
+    internal::{SystemClock, offline::Directory, vfs::Vfs},
+};
 use serde_json::Value;
 
-pub use self::dump::Selection;
+pub(crate) use self::dump::Selection;
 use super::progress::{Bar, Unit};
 use crate::{
+    error::{Code, Error, Result},
     name,
-    node::error::{Code, Error, Result},
 };
 
 /// Nothing is wrong.
-pub const SOUND: u8 = 0;
+pub(crate) const SOUND: u8 = 0;
 /// A crash has left a torn tail, and nothing else is wrong.
-pub const TORN: u8 = 1;
+pub(crate) const TORN: u8 = 1;
 /// A start would be refused.
-pub const DAMAGED: u8 = 6;
+pub(crate) const DAMAGED: u8 = 6;
 
 /// The advice for damage that `wal repair` cannot repair.
-pub const BEYOND_REPAIR: &str =
+pub(crate) const BEYOND_REPAIR: &str =
     "nothing was changed; restore a backup, an earlier copy of the directory, or an export";
 
 /// What all tools need: the data directory and the output.
-pub struct Tool<'o> {
+pub(crate) struct Tool<'o> {
     vfs: Arc<dyn Vfs>,
     clock: Arc<dyn Clock>,
     data_dir: PathBuf,
@@ -62,7 +65,7 @@ impl<'o> Tool<'o> {
     ///
     /// # Errors
     /// `Io` if the system does not provide them.
-    pub fn new(data_dir: PathBuf, json: bool, out: &'o mut dyn Write) -> Result<Tool<'o>> {
+    pub(crate) fn new(data_dir: PathBuf, json: bool, out: &'o mut dyn Write) -> Result<Tool<'o>> {
         let vfs = emberkeep_storage::Components::os().map_err(Error::from_engine)?.vfs;
         Ok(Tool { vfs, clock: Arc::new(SystemClock), data_dir, json, out })
     }
@@ -112,6 +115,6 @@ fn unwritten(error: io::Error) -> Error {
 }
 
 /// Whether an error only means that the reader has closed the pipe.
-pub fn nobody_reads(error: &Error) -> bool {
+pub(crate) fn nobody_reads(error: &Error) -> bool {
     error.code() == Code::ShuttingDown
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use emberkeep_storage::offline::{
+use emberkeep_storage::internal::offline::{
     repair::{Assessment, Exclusive, Plan, header::HeaderPlan, snapshot::SnapshotPlan},
     salvage::{Change, LostChange, Salvage},
     verify::verify,
@@ -14,9 +14,9 @@ use super::{
     log::{check_lines, code_of, error_json},
     say, text,
 };
-use crate::node::{
+use crate::{
     error::{Error, Result},
-    role::{Decision, origin::Origin},
+    node::role::{Decision, origin::Origin},
 };
 
 /// Number of lost changes that the text lists. It only counts the others; JSON has them.
@@ -32,7 +32,7 @@ impl Tool<'_> {
     ///
     /// # Errors
     /// `Locked` if a server has the directory open; and as [`Tool::wal_ls`].
-    pub fn wal_repair(&mut self, yes: bool) -> Result<u8> {
+    pub(crate) fn wal_repair(&mut self, yes: bool) -> Result<u8> {
         let exclusive = Exclusive::open(self.vfs.clone(), &self.data_dir, yes).map_err(Error::from_engine)?;
         let progress = self.progress();
         let assessment =

@@ -2,19 +2,19 @@
 
 use emberkeep_storage::{
     ErrorKind,
-    offline::snapshots::{Snapshot, State, snapshots, verify_snapshot},
+    internal::offline::snapshots::{Snapshot, State, snapshots, verify_snapshot},
 };
 use serde_json::{Value, json};
 
 use super::{DAMAGED, SOUND, Tool, log::error_json, say_in_use};
-use crate::node::error::{Error, Result};
+use crate::error::{Error, Result};
 
 impl Tool<'_> {
     /// `snapshot ls`: what is in `snap/`, and what should be.
     ///
     /// # Errors
     /// As [`Tool::wal_ls`].
-    pub fn snapshot_ls(&mut self) -> Result<u8> {
+    pub(crate) fn snapshot_ls(&mut self) -> Result<u8> {
         let directory = self.directory()?;
         say_in_use(&directory);
         let found = snapshots(&directory).map_err(Error::from_engine)?;
@@ -48,7 +48,7 @@ impl Tool<'_> {
     ///
     /// # Errors
     /// As [`Tool::wal_ls`].
-    pub fn snapshot_verify(&mut self) -> Result<u8> {
+    pub(crate) fn snapshot_verify(&mut self) -> Result<u8> {
         let directory = self.directory()?;
         let begin = directory.manifest().snapshot.as_ref().map(|s| s.begin);
         let progress = self.progress();

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::node::text::{Text, encode64};
+use crate::text::{Text, encode64};
 
 /// Rows in columns as wide as their content, two spaces apart. Columns of numbers are right-aligned.
 pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {

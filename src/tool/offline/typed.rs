@@ -2,12 +2,12 @@
 
 use emberkeep_storage::{
     DataType, Element,
-    offline::content::{Content, EditStep},
+    internal::offline::content::{Content, EditStep},
 };
 use serde_json::{Map, Value, json};
 
 use super::text;
-use crate::node::{date, export::element_json};
+use crate::{date, export::element_json};
 
 /// Number of steps of one edit that the text shows without values. JSON has them all.
 const STEPS_SHOWN: usize = 3;

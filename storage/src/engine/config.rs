@@ -43,7 +43,7 @@ pub(crate) struct ConfigCell {
 }
 
 impl ConfigCell {
-    pub fn new(config: Config) -> ConfigCell {
+    pub(super) fn new(config: Config) -> ConfigCell {
         ConfigCell {
             lsn: AtomicU64::new(config.lsn.0),
             current: Mutex::new(config),
@@ -55,19 +55,19 @@ impl ConfigCell {
     }
 
     /// The LSN of the last one.
-    pub fn lsn(&self) -> Lsn {
+    pub(super) fn lsn(&self) -> Lsn {
         Lsn(self.lsn.load(Ordering::Acquire))
     }
 
-    pub fn is_arriving(&self) -> bool {
+    pub(super) fn is_arriving(&self) -> bool {
         self.arriving.load(Ordering::Acquire) != 0
     }
 
-    pub fn set_arriving(&self, is_arriving: bool) {
+    pub(super) fn set_arriving(&self, is_arriving: bool) {
         self.arriving.store(is_arriving.into(), Ordering::Release);
     }
 
-    pub fn get(&self) -> Config {
+    pub(super) fn get(&self) -> Config {
         self.lock().clone()
     }
 

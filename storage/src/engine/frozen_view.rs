@@ -55,6 +55,7 @@ struct Page {
     rests_on: Lsn,
 }
 
+#[doc(hidden)]
 impl Engine {
     /// Begins to read the entries that this node serves, as they are now. The view has each transaction whole or not at all.
     ///

@@ -60,7 +60,6 @@ pub use self::{
         hits::hit_keys,
         prepare::Prepared,
         read::About,
-        ready::Ready,
     },
     options::{MustFit, OpenOptions},
     prediction::Prediction,
@@ -68,7 +67,7 @@ pub use self::{
     replication::{
         archive::{Archive, Span},
         changes::{Change, ChangePlace, ChangeReader, NewValue, What},
-        copy::{ArchivedSnapshot, DataSet, LogHold, SnapshotCopy, SnapshotSource},
+        copy::{DataSet, LogHold, SnapshotCopy, SnapshotSource},
         moving::{Chosen, Outgoing},
         restore::PointInTime,
         writes_since::WritesSince,

@@ -19,12 +19,12 @@ pub(super) struct NeverEvict {
 
 impl NeverEvict {
     /// The prefixes that would apply with this configuration.
-    pub fn prefixes(&self, config: &[u8]) -> Prefixes {
+    pub(super) fn prefixes(&self, config: &[u8]) -> Prefixes {
         self.clone().adopt(config)
     }
 
     /// Returns the prefixes that apply from now on. A later configuration can remove those that this one has.
-    pub fn adopt(&mut self, config: &[u8]) -> Prefixes {
+    pub(super) fn adopt(&mut self, config: &[u8]) -> Prefixes {
         let mut prefixes = self.prefixes_of.map(|prefixes_of| prefixes_of(config)).unwrap_or_default();
         self.unstored.retain(|prefix| !prefixes.contains(prefix));
         prefixes.extend_from_slice(&self.unstored);

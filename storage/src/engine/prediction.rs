@@ -54,6 +54,7 @@ impl std::ops::AddAssign for Prediction {
     }
 }
 
+#[doc(hidden)]
 impl Engine {
     /// The hits that the reads since the last call would have had under other limits. Call it about once a second on a primary: it
     /// also starts and adjusts the sampling, and may visit every entry for that. `None` without a limit, or if the policy never evicts.

@@ -24,29 +24,29 @@ pub(super) struct State {
 }
 
 impl Predictor {
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[inline]
-    pub fn is_on(&self) -> bool {
+    pub(super) fn is_on(&self) -> bool {
         self.threshold.load(Relaxed) > 0
     }
 
     #[inline]
-    pub fn samples(&self, rank: u64) -> bool {
+    pub(super) fn samples(&self, rank: u64) -> bool {
         rank < self.threshold.load(Relaxed)
     }
 
     #[cold]
-    pub fn with_miniatures(&self, change: impl FnOnce(&mut Miniatures)) {
+    pub(super) fn with_miniatures(&self, change: impl FnOnce(&mut Miniatures)) {
         if let Some((_, miniatures)) = &mut self.state().miniatures {
             change(miniatures);
         }
     }
 
     /// Stops sampling. The miniatures are freed by the next prediction, so a stripe may be locked.
-    pub fn stop(&self) {
+    pub(super) fn stop(&self) {
         self.threshold.store(0, Relaxed);
     }
 }

@@ -95,7 +95,7 @@ impl Engine {
 }
 
 impl Engine {
-    /// Bytes of the entries that the [scope](crate::Scope) of eviction keeps. Waits for no transaction, so a part of the sum
+    /// Bytes of the entries that the [scope](crate::internal::Scope) of eviction keeps. Waits for no transaction, so a part of the sum
     /// may be that of the last call.
     pub fn protected_bytes(&self) -> u64 {
         self.core.index.protected_bytes_seen()

@@ -40,7 +40,7 @@ pub struct TierStats {
     pub unspillable_bytes: u64,
     /// Above this many unspillable bytes, writes evict or are refused.
     pub unspillable_max: u64,
-    /// The unspillable bytes of the entries that the [scope](crate::Scope) of eviction keeps.
+    /// The unspillable bytes of the entries that the [scope](crate::internal::Scope) of eviction keeps.
     pub protected_bytes: u64,
     /// Bytes of the values in the tier.
     pub cold_bytes: u64,
@@ -103,6 +103,7 @@ impl Pins {
     }
 }
 
+#[doc(hidden)]
 impl Engine {
     /// The settings with which the tier was opened.
     pub fn tier(&self) -> Option<&TierSettings> {

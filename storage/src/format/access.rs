@@ -25,7 +25,7 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![0, 0, 0, 0, VERSION];
         out.extend(self.owner.to_le_bytes());
         out.extend(self.lsn.to_le_bytes());
@@ -43,7 +43,7 @@ impl Chunk {
         out
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Chunk, Defect> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Chunk, Defect> {
         let mut r = Reader::new(bytes);
         if r.u32()? != crc32(&[&bytes[4..]]) {
             return Err(Defect::PayloadChecksum);

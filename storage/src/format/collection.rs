@@ -71,7 +71,7 @@ pub enum DataType {
     Set = 3,
     /// Distinct members in the order of their scores.
     SortedSet = 4,
-    /// Entries in the order of their ids, and consumer groups. Its elements are [records](crate::stream::Record).
+    /// Entries in the order of their ids, and consumer groups. Its elements are [records](crate::internal::stream::Record).
     Stream = 5,
 }
 

@@ -34,27 +34,27 @@ pub const WAL_DIR: &str = "wal";
 /// In the directory of the log: where a migration writes the new one.
 pub(crate) const MIGRATION_DIR: &str = "migration";
 /// In the directory of a snapshot that belongs to an archive: its description.
-pub const SNAPSHOT_META: &str = "META";
+pub(crate) const SNAPSHOT_META: &str = "META";
 /// The directory of the snapshots.
 pub const SNAP_DIR: &str = "snap";
 /// The directory of the ledger.
-pub const SET_DIR: &str = "set";
+pub(crate) const SET_DIR: &str = "set";
 /// The two generations of the state of the ledger.
-pub const SET_STATES: [&str; 2] = ["STATE-0", "STATE-1"];
+pub(crate) const SET_STATES: [&str; 2] = ["STATE-0", "STATE-1"];
 /// The directory of torn tails and damaged files.
 pub const LOST_DIR: &str = "lost";
 /// What a file system such as ext4 keeps in its root, readable only by the superuser. A directory that holds nothing
 /// else counts as empty.
 pub const LOST_AND_FOUND: &str = "lost+found";
 /// The directory of exports.
-pub const EXPORT_DIR: &str = "exports";
+pub(crate) const EXPORT_DIR: &str = "exports";
 /// The directory of the SSD tier. Its name says whose it is, because it may lie outside the data directory.
 pub const TIER_DIR: &str = "emberkeep-tier";
 /// The suffix of an unfinished file or directory.
-pub const TMP: &str = ".tmp";
+pub(crate) const TMP: &str = ".tmp";
 
 /// The suffix of a snapshot that is still being copied from another node.
-pub const COPY: &str = ".copy";
+pub(crate) const COPY: &str = ".copy";
 
 /// `<20 digits>.wal`
 pub fn segment(first_lsn: u64) -> String {
@@ -62,32 +62,32 @@ pub fn segment(first_lsn: u64) -> String {
 }
 
 /// The first LSN of a segment, from its name.
-pub fn parse_segment(name: &str) -> Option<u64> {
+pub(crate) fn parse_segment(name: &str) -> Option<u64> {
     parse_number(name.strip_suffix(".wal")?, 20)
 }
 
 /// `<n>.spare`
-pub fn spare(number: u64) -> String {
+pub(crate) fn spare(number: u64) -> String {
     format!("{number}.spare")
 }
 
 /// The name is that of a prepared segment.
-pub fn is_spare(name: &str) -> bool {
+pub(crate) fn is_spare(name: &str) -> bool {
     name.ends_with(".spare")
 }
 
 /// The path of a spare, or of a segment that was one, once its bytes mean nothing any more.
-pub fn used(spare: &Path) -> PathBuf {
+pub(crate) fn used(spare: &Path) -> PathBuf {
     spare.with_extension("used")
 }
 
 /// The name is that of a file whose bytes mean nothing any more.
-pub fn is_used(name: &str) -> bool {
+pub(crate) fn is_used(name: &str) -> bool {
     name.ends_with(".used")
 }
 
 /// The path under which a used file is a spare again.
-pub fn renewed(used: &Path) -> PathBuf {
+pub(crate) fn renewed(used: &Path) -> PathBuf {
     used.with_extension("spare")
 }
 
@@ -97,12 +97,12 @@ pub fn snapshot(begin: u64) -> String {
 }
 
 /// The begin of a snapshot, from its name.
-pub fn parse_snapshot(name: &str) -> Option<u64> {
+pub(crate) fn parse_snapshot(name: &str) -> Option<u64> {
     parse_number(name, 20)
 }
 
 /// `<3 digits>.snap`
-pub fn snapshot_group(group: usize) -> String {
+pub(crate) fn snapshot_group(group: usize) -> String {
     format!("{group:03}.snap")
 }
 

@@ -30,7 +30,7 @@ pub const ALIGN: usize = 8;
 /// The only stream of a standalone node.
 pub const STREAM: u32 = 1;
 /// The longest payload that the format holds: a batch of large values.
-pub const PAYLOAD_LEN_MAX: usize = 1 << 30;
+pub(crate) const PAYLOAD_LEN_MAX: usize = 1 << 30;
 
 /// The kind of a frame. The numbers are on disk and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -190,7 +190,7 @@ pub(super) fn decode_up_to_term(bytes: &[u8], salt: Salt, term_max: u32) -> Resu
 
 /// The kind and payload length of the bytes if they are a frame. Nothing is checked: use it to skip
 /// bytes that cannot be one.
-pub fn peek_kind_and_len(bytes: &[u8]) -> Option<(u8, usize)> {
+pub(crate) fn peek_kind_and_len(bytes: &[u8]) -> Option<(u8, usize)> {
     let head = bytes.first_chunk::<HEADER_LEN>()?;
     Some((head[12], u32_at(head, 8) as usize))
 }

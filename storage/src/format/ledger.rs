@@ -56,9 +56,9 @@ use crate::{
 /// Length of the header of a segment: the first record starts here.
 pub const LEDGER_HEADER_LEN: usize = 40;
 /// Records begin at multiples of this.
-pub const RECORD_ALIGN: usize = 8;
+pub(crate) const RECORD_ALIGN: usize = 8;
 /// The longest entry.
-pub const ENTRY_LEN_MAX: usize = 1 << 30;
+pub(crate) const ENTRY_LEN_MAX: usize = 1 << 30;
 /// Length of a segment. A longer record gets a segment of its own.
 pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 /// A longer write may not fit into a segment, so members reserve a file for it.
@@ -66,7 +66,7 @@ pub const LONG_WRITE_BYTES: u64 = SEGMENT_BYTES - RECORD_SLACK_BYTES;
 /// The bytes of other writes that may share a record with a long one.
 pub(crate) const RECORD_SLACK_BYTES: u64 = staged_before_long_frame(STAGING_LEN_DEFAULT);
 /// The longest content of the state.
-pub const STATE_LEN_MAX: usize = 1 << 20;
+pub(crate) const STATE_LEN_MAX: usize = 1 << 20;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"EMBRKLED";
 const STATE_MAGIC: [u8; 8] = *b"EMBRKSET";
@@ -134,7 +134,7 @@ impl LedgerHeader {
 
 /// The header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordHeader {
+pub(crate) struct RecordHeader {
     /// Its checksum, which the next record repeats.
     pub crc: u32,
     /// The checksum of the record before it.
@@ -151,7 +151,7 @@ impl RecordHeader {
     ///
     /// # Errors
     /// The [`Defect`].
-    pub fn decode(bytes: &[u8], at: LogPosition, salt: Salt) -> Result<RecordHeader, Defect> {
+    pub(crate) fn decode(bytes: &[u8], at: LogPosition, salt: Salt) -> Result<RecordHeader, Defect> {
         let mut r = Reader::new(bytes);
         let header = RecordHeader {
             crc: r.u32()?,
@@ -172,7 +172,7 @@ impl RecordHeader {
     }
 
     /// The length of the record on the disk.
-    pub fn disk_len(&self) -> u64 {
+    pub(crate) fn disk_len(&self) -> u64 {
         (RECORD_HEADER_LEN as u64 + self.body_len).next_multiple_of(RECORD_ALIGN as u64)
     }
 }
@@ -204,11 +204,7 @@ impl From<&EntryRef<'_>> for Entry {
 }
 
 /// The length of a record with these entries on the disk.
-pub fn record_len(entries: &[Entry]) -> u64 {
-    borrowed_record_len(&EntryRef::all(entries))
-}
-
-pub(crate) fn borrowed_record_len(entries: &[EntryRef<'_>]) -> u64 {
+pub(crate) fn record_len(entries: &[EntryRef<'_>]) -> u64 {
     let contents: usize = entries.iter().map(|entry| ENTRY_HEAD_LEN + entry.content_len()).sum();
     (RECORD_HEADER_LEN + contents).next_multiple_of(RECORD_ALIGN) as u64
 }
@@ -265,7 +261,7 @@ pub(crate) fn encode_borrowed_record(
 ///
 /// # Errors
 /// The [`Defect`].
-pub fn decode_record(
+pub(crate) fn decode_record(
     bytes: &[u8],
     at: LogPosition,
     salt: Salt,
@@ -400,7 +396,7 @@ mod tests {
         let (bytes, entries) = sample();
         let (header, found) = decode_record(&bytes, AT, SALT).unwrap();
         assert_eq!((header.prev, header.first, &found), (9, 5, &entries));
-        assert_eq!(header.disk_len(), record_len(&entries));
+        assert_eq!(header.disk_len(), record_len(&EntryRef::all(&entries)));
         assert_eq!(decode_record(&whole_record(&[]), AT, SALT).unwrap().1, []);
         let elsewhere = [LogPosition { segment: 3, ..AT }, LogPosition { offset: 48, ..AT }];
         for (at, salt) in [(elsewhere[0], SALT), (elsewhere[1], SALT), (AT, Salt(4))] {

@@ -19,7 +19,7 @@ use bincode::{
 use super::{Defect, FORMAT_VERSION, FORMAT_VERSION_LATEST, checksum::crc32, reader::Reader};
 
 /// The longest body that is read or written: some ten thousand segments.
-pub const MANIFEST_BODY_MAX: usize = 1 << 20;
+pub(crate) const MANIFEST_BODY_MAX: usize = 1 << 20;
 
 /// Feature bit: the segments may still be in `wal/migration/`, and those in `wal/` of early version 1.
 pub(crate) const MIGRATING: u32 = 1 << 31;

@@ -5,20 +5,20 @@
 //! Files of each version are pinned byte by byte in `storage/tests/golden/`.
 
 pub(crate) mod access;
-pub mod checksum;
-pub mod collection;
-pub mod early_v1;
-pub mod file_name;
-pub mod frame;
+pub(crate) mod checksum;
+pub(crate) mod collection;
+pub(crate) mod early_v1;
+pub(crate) mod file_name;
+pub(crate) mod frame;
 pub(crate) mod layout;
-pub mod ledger;
-pub mod manifest;
-pub mod op;
-pub mod payload;
-pub mod reader;
-pub mod segment;
-pub mod snapshot;
-pub mod stream;
+pub(crate) mod ledger;
+pub(crate) mod manifest;
+pub(crate) mod op;
+pub(crate) mod payload;
+pub(crate) mod reader;
+pub(crate) mod segment;
+pub(crate) mod snapshot;
+pub(crate) mod stream;
 pub(crate) mod template;
 
 use std::fmt;

@@ -35,7 +35,7 @@ use crate::{
 pub const MARK_LEN: usize = 40;
 
 /// Length of the payload that begins a run.
-pub const RUN_START_LEN: usize = 44;
+pub(crate) const RUN_START_LEN: usize = 44;
 
 /// Begins a transaction with flushes. No other has this count of ops.
 const WITH_FLUSHES: u8 = 0;

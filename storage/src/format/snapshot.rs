@@ -47,9 +47,9 @@ pub const SNAPSHOT_EDGE_LEN: usize = 64;
 pub const BLOCK_HEADER_LEN: usize = 20;
 /// A block is closed when its entries have this many bytes. Small blocks need little memory, and
 /// never occupy a core for long.
-pub const BLOCK_TARGET_LEN: usize = 256 << 10;
+pub(crate) const BLOCK_TARGET_LEN: usize = 256 << 10;
 /// The longest block in a file, header included. No compressor expands its input that much.
-pub const BLOCK_LEN_MAX: usize = BLOCK_HEADER_LEN + 2 * BLOCK_RAW_MAX;
+pub(crate) const BLOCK_LEN_MAX: usize = BLOCK_HEADER_LEN + 2 * BLOCK_RAW_MAX;
 
 const MAGIC: [u8; 8] = *b"EMBRKSNP";
 const MAGIC_END: [u8; 8] = *b"EMBRKEND";

@@ -69,7 +69,7 @@ const _: () = assert!(size_of::<Option<Blob>>() == 8, "an entry has eight bytes 
 
 /// A key with its value and metadata, shared.
 #[derive(Clone)]
-pub struct Blob(Thin);
+pub(crate) struct Blob(Thin);
 
 impl Blob {
     /// Its address, for a prefetch.
@@ -78,7 +78,7 @@ impl Blob {
     }
 
     /// A copy without the explicit version; `None` if it has none.
-    pub fn without_version(&self) -> Option<Blob> {
+    pub(crate) fn without_version(&self) -> Option<Blob> {
         self.explicit_version()?;
         Some(self.renamed(self.key()))
     }
@@ -215,7 +215,7 @@ impl Blob {
     }
 
     /// Copies `put` into an allocation of its own. The deadline is left out.
-    pub fn new(put: &Put<'_>) -> Blob {
+    pub(crate) fn new(put: &Put<'_>) -> Blob {
         if put.value.len() >= MAPPED_MIN {
             return Blob::of_string(put, extended(put.value, put.value.len()));
         }
@@ -261,7 +261,7 @@ impl Blob {
     }
 
     /// The key alone, for a tombstone.
-    pub fn bare(key: Key<'_>) -> Blob {
+    pub(crate) fn bare(key: Key<'_>) -> Blob {
         Blob::new(&Put {
             key,
             type_tag: 0,
@@ -275,7 +275,7 @@ impl Blob {
 
     /// The key.
     #[inline]
-    pub fn key(&self) -> Key<'_> {
+    pub(crate) fn key(&self) -> Key<'_> {
         let bytes = self.0.bytes();
         match self.0.form() {
             Form::Pair(key_len) => Key { namespace: 0, bytes: &bytes[..usize::from(key_len.get())] },
@@ -285,7 +285,7 @@ impl Blob {
 
     /// The stored bytes of the value, compressed if [`encoding`](Self::encoding) says so.
     #[inline]
-    pub fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         let bytes = self.0.bytes();
         match self.0.form() {
             Form::Pair(key_len) => &bytes[usize::from(key_len.get())..],
@@ -303,31 +303,31 @@ impl Blob {
 
     /// The media type that the writer set; empty if none.
     #[inline]
-    pub fn content_type(&self) -> &[u8] {
+    pub(crate) fn content_type(&self) -> &[u8] {
         self.tagged().map_or(&[], Tagged::content_type)
     }
 
     /// What kind of value: 0 for bytes.
     #[inline]
-    pub fn type_tag(&self) -> u8 {
+    pub(crate) fn type_tag(&self) -> u8 {
         self.tagged().map_or(0, Tagged::type_tag)
     }
 
     /// The version, if it is not the LSN of the entry.
     #[inline]
-    pub fn explicit_version(&self) -> Option<u64> {
+    pub(crate) fn explicit_version(&self) -> Option<u64> {
         self.tagged().and_then(Tagged::explicit_version)
     }
 
     /// How the value is compressed; `None` not at all.
     #[inline]
-    pub fn encoding(&self) -> Option<Encoding> {
+    pub(crate) fn encoding(&self) -> Option<Encoding> {
         self.tagged().and_then(Tagged::encoding)
     }
 
     /// The op that makes this entry. That of a [`large`](Self::large) collection lacks the value.
     #[inline]
-    pub fn as_put(&self, deadline: Option<UnixMillis>) -> Put<'_> {
+    pub(crate) fn as_put(&self, deadline: Option<UnixMillis>) -> Put<'_> {
         Put { deadline, value: self.value(), ..self.head() }
     }
 
@@ -347,7 +347,7 @@ impl Blob {
 
     /// The bytes that the allocator uses for this blob, see [`allocated_bytes`]. A stub keeps those of its value.
     #[inline]
-    pub fn charge_bytes(&self) -> u64 {
+    pub(crate) fn charge_bytes(&self) -> u64 {
         let len = self.0.allocated_len() as u64;
         match self.0.owned() {
             None if !self.is_cold() => allocated_bytes(len),
@@ -446,7 +446,7 @@ impl fmt::Debug for Blob {
 /// The real size of an allocation of `len` bytes: a header of eight bytes is added, and the sum is
 /// rounded up to 16, at least 32. From [`MAPPED_MIN`] on it is a mapping of its own, in pages. This is
 /// the behaviour of glibc, as tuned by [`allocator`](crate::allocator).
-pub fn allocated_bytes(len: u64) -> u64 {
+pub(crate) fn allocated_bytes(len: u64) -> u64 {
     let piece = (len + 8).next_multiple_of(16).max(32);
     if piece < MAPPED_MIN as u64 { piece } else { (piece + 8).next_multiple_of(4096) }
 }

@@ -10,12 +10,12 @@ pub(super) struct IdleTimes {
 }
 
 impl IdleTimes {
-    pub fn of(eviction: Eviction, now: u32) -> Option<IdleTimes> {
+    pub(super) fn of(eviction: Eviction, now: u32) -> Option<IdleTimes> {
         (!matches!(eviction, Eviction::S3Fifo | Eviction::Lfu))
             .then_some(IdleTimes { since: now, used_at: Vec::new() })
     }
 
-    pub fn note_use(&mut self, slot: Slot, now: u32) {
+    pub(super) fn note_use(&mut self, slot: Slot, now: u32) {
         if now > self.since {
             if slot as usize >= self.used_at.len() {
                 self.used_at.resize(slot as usize + 1, self.since);
@@ -24,7 +24,7 @@ impl IdleTimes {
         }
     }
 
-    pub fn seconds(&self, slot: Slot, now: u32) -> u32 {
+    pub(super) fn seconds(&self, slot: Slot, now: u32) -> u32 {
         now.saturating_sub(*self.used_at.get(slot as usize).unwrap_or(&self.since))
     }
 }

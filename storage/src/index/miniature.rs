@@ -91,7 +91,7 @@ struct Miniature {
 }
 
 impl Miniatures {
-    pub fn new(index: &Index, eviction: Eviction) -> Miniatures {
+    pub(crate) fn new(index: &Index, eviction: Eviction) -> Miniatures {
         let cache = |_| {
             let policy = AnyPolicy::new(eviction, index.budget.max_bytes().is_some(), index.custom.as_ref());
             Miniature {
@@ -108,13 +108,13 @@ impl Miniatures {
         }
     }
 
-    pub fn resize(&mut self, capacities: [Size; 4], charge_max: u64) {
+    pub(crate) fn resize(&mut self, capacities: [Size; 4], charge_max: u64) {
         self.caches.iter_mut().zip(capacities).for_each(|(cache, capacity)| cache.capacity = capacity);
         self.charge_max = charge_max;
     }
 
     /// The reads since the last call, and the hits of each size.
-    pub fn take_counts(&mut self) -> (u64, [u64; 4]) {
+    pub(crate) fn take_counts(&mut self) -> (u64, [u64; 4]) {
         (std::mem::take(&mut self.reads), self.caches.each_mut().map(|cache| std::mem::take(&mut cache.hits)))
     }
 
@@ -123,7 +123,7 @@ impl Miniatures {
     }
 
     /// Records a read. `found`: the entry in the real cache.
-    pub fn read(&mut self, hash: u64, found: Option<Sampled>, now: UnixMillis) {
+    pub(crate) fn read(&mut self, hash: u64, found: Option<Sampled>, now: UnixMillis) {
         self.reads += 1;
         match found {
             Some(entry) if !self.admits(&entry) => return,
@@ -152,7 +152,7 @@ impl Miniatures {
     }
 
     /// Records a write. `entry`: the new entry; `None` for a delete.
-    pub fn write(&mut self, hash: u64, entry: Option<Sampled>, now: UnixMillis) {
+    pub(crate) fn write(&mut self, hash: u64, entry: Option<Sampled>, now: UnixMillis) {
         let follows_miss =
             self.missed[hash as usize % MISSES_KEPT].take_if(|missed| *missed == hash).is_some();
         let blob = entry.filter(|entry| self.admits(entry)).map(|entry| placeholder(hash, entry, now));

@@ -24,7 +24,7 @@ pub trait Share: fmt::Debug + Send + Sync {
 
 /// Reads the share from the configuration of the data set. `None`: it serves all keys. Must depend on nothing else, so that
 /// every copy of the data set has the same share.
-pub type ShareOf = fn(config: &[u8]) -> Option<Arc<dyn Share>>;
+pub(crate) type ShareOf = fn(config: &[u8]) -> Option<Arc<dyn Share>>;
 
 /// Chooses keys, whatever their namespace.
 pub type Chosen = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;

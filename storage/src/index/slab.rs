@@ -20,10 +20,10 @@ use crate::{index::blob::Blob, lsn::Lsn};
 pub type Slot = u32;
 
 /// No slot.
-pub const NIL: Slot = u32::MAX;
+pub(crate) const NIL: Slot = u32::MAX;
 
 /// Not in a queue of the policy. Queues are numbered from 1.
-pub const NO_QUEUE: u8 = 0;
+pub(crate) const NO_QUEUE: u8 = 0;
 
 /// Slots per chunk: 8 KiB, so that many stripes of a small cache stay cheap.
 pub(crate) const CHUNK_LEN: usize = 256;

@@ -124,7 +124,7 @@ impl Index {
         spilled.map(|()| loaded != values.len() || tier.file.space.used_and_live().0 < used_before)
     }
 
-    /// For [`spills_all`](crate::TierSettings::spills_all): spills a key that is about to be read.
+    /// For [`spills_all`](crate::internal::TierSettings::spills_all): spills a key that is about to be read.
     #[inline]
     pub(crate) fn spill_if_testing(&self, stripe: &mut Stripe, hash: u64, key: Key<'_>) {
         if let Some(tier) = &self.tier

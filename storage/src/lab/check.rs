@@ -52,7 +52,7 @@ impl Tally {
 
 /// Checks images against a run and its history.
 #[derive(Debug)]
-pub struct Checker<'a> {
+pub(crate) struct Checker<'a> {
     run: &'a Run,
     history: &'a History,
     planted: Option<Planted>,
@@ -70,7 +70,7 @@ const AGAIN: &str = "written-after-the-recovery";
 
 impl<'a> Checker<'a> {
     /// Checks images of this run.
-    pub fn new(run: &'a Run, history: &'a History, planted: Option<Planted>) -> Self {
+    pub(crate) fn new(run: &'a Run, history: &'a History, planted: Option<Planted>) -> Self {
         Checker { run, history, planted }
     }
 
@@ -78,7 +78,7 @@ impl<'a> Checker<'a> {
     ///
     /// # Errors
     /// In words: the promise that is broken.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         point: &CrashPoint,
         choice: &Choice,

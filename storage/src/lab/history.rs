@@ -71,7 +71,7 @@ impl Known {
 }
 
 /// Namespace and key.
-pub type Name = (u16, Vec<u8>);
+pub(crate) type Name = (u16, Vec<u8>);
 
 /// Key to entry.
 pub type State = BTreeMap<Name, Known>;
@@ -284,7 +284,7 @@ impl History {
 }
 
 /// The state without expired entries and fields.
-pub fn alive(state: &State, now: UnixMillis) -> State {
+pub(crate) fn alive(state: &State, now: UnixMillis) -> State {
     state.iter().filter_map(|(name, known)| Some((name.clone(), known.alive(now)?))).collect()
 }
 

@@ -13,19 +13,19 @@
 //! The engine runs step by step in one thread, so a scenario, an operation and an image reproduce a
 //! failure on every machine. Not here: threads (`shuttle` tests them) and the real disk.
 
-pub mod check;
-pub mod explore;
-pub mod history;
+pub(crate) mod check;
+pub(crate) mod explore;
+pub(crate) mod history;
 mod meanwhile;
 pub(crate) mod plain;
-pub mod planted;
-pub mod record;
-pub mod scenario;
-pub mod shrink;
-pub mod step;
+pub(crate) mod planted;
+pub(crate) mod record;
+pub(crate) mod scenario;
+pub(crate) mod shrink;
+pub(crate) mod step;
 #[cfg(test)]
 mod tests;
-pub mod transactions;
+pub(crate) mod transactions;
 
 use std::{sync::Arc, time::Duration};
 

@@ -11,7 +11,7 @@ use crate::{
 use super::step::{Generator, Step};
 
 /// Where the data lives on the simulated disk.
-pub const DIR: &str = "/data";
+pub(crate) const DIR: &str = "/data";
 
 /// The length of a workload, and the share of its images that is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use crate::{
 use super::plain::{Plain, patch, record};
 
 /// The longest transaction uses fewer choices than this.
-pub const CHOICES_LEN: usize = 64;
+pub(crate) const CHOICES_LEN: usize = 64;
 /// Different names of elements: more than a small collection holds, and few enough to repeat.
 const NAMES: usize = 400;
 /// How often a transaction is repeated after a sync.

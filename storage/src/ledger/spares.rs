@@ -44,12 +44,12 @@ pub(super) struct Spares {
 }
 
 impl Spares {
-    pub fn new(vfs: Arc<dyn Vfs>, dir: PathBuf, segment_bytes: u64) -> Spares {
+    pub(super) fn new(vfs: Arc<dyn Vfs>, dir: PathBuf, segment_bytes: u64) -> Spares {
         Spares { vfs, dir, segment_bytes, ready: Vec::new(), reserve: Vec::new(), long: None, files_min: 0 }
     }
 
     /// Takes over the unneeded files that a startup has found, and prepares the next segment.
-    pub fn adopt(&mut self, unneeded: Vec<DirEntry>, segments: usize) -> Result<()> {
+    pub(super) fn adopt(&mut self, unneeded: Vec<DirEntry>, segments: usize) -> Result<()> {
         for file in unneeded {
             let is_reserve =
                 file_name::is_spare(&file.name) && file.name != file_name::spare(self.segment_bytes);
@@ -75,7 +75,7 @@ impl Spares {
     }
 
     /// Allocates files until the ledger has `extra` more than its minimum. A failure is left to the append that needs the file.
-    pub fn fill_reserve(&mut self, segments: usize, extra: usize) {
+    pub(super) fn fill_reserve(&mut self, segments: usize, extra: usize) {
         for number in 0..self.files_min + extra {
             if segments + self.len() >= self.files_min + extra {
                 return;
@@ -92,25 +92,25 @@ impl Spares {
 
     /// Allocates files until [`SPARES_MAX`] are unused, if the disk has ample room. A backlog of nearly empty segments must not use
     /// up the reserve before the disk is full.
-    pub fn replenish(&mut self, segments: usize) {
+    pub(super) fn replenish(&mut self, segments: usize) {
         if self.files_min > 0 && self.len() < SPARES_MAX && is_ample(&*self.vfs, &self.dir) {
             self.fill_reserve(segments, (segments + SPARES_MAX).saturating_sub(self.files_min));
         }
     }
 
     /// Replaces the file for a long record.
-    pub fn reserve_long(&mut self, len: u64) -> Result<()> {
+    pub(super) fn reserve_long(&mut self, len: u64) -> Result<()> {
         // No record has an odd length, so `create` never chooses this name.
         let spare = create_spare(&*self.vfs, self.dir.join(file_name::spare(len | 1)), len, false, None)?;
         self.long.replace(spare).map_or(Ok(()), |shorter| self.remove(&shorter.path))
     }
 
-    pub fn long_len(&self) -> u64 {
+    pub(super) fn long_len(&self) -> u64 {
         self.long.as_ref().map_or(0, |spare| spare.capacity)
     }
 
     /// Keeps an unneeded file as a spare, or removes it.
-    pub fn retire(&mut self, path: PathBuf, len: u64, segments: usize) -> Result<()> {
+    pub(super) fn retire(&mut self, path: PathBuf, len: u64, segments: usize) -> Result<()> {
         let kept = match len == self.segment_bytes {
             true if self.ready.len() < SPARES_MAX => &mut self.ready,
             true if segments + self.len() < self.files_min => &mut self.reserve,
@@ -127,7 +127,7 @@ impl Spares {
     }
 
     /// A file with room for `len` bytes.
-    pub fn take(&mut self, len: u64) -> Result<Spare> {
+    pub(super) fn take(&mut self, len: u64) -> Result<Spare> {
         if len > self.segment_bytes {
             return self.create_long(len);
         }

@@ -9,15 +9,15 @@
 //!
 //! Not here: how it is shown, and exit codes.
 
-pub mod content;
-pub mod inspect;
-pub mod repair;
-pub mod salvage;
-pub mod segments;
-pub mod snapshots;
-pub mod statistics;
-pub mod verify;
-pub mod walk;
+pub(crate) mod content;
+pub(crate) mod inspect;
+pub(crate) mod repair;
+pub(crate) mod salvage;
+pub(crate) mod segments;
+pub(crate) mod snapshots;
+pub(crate) mod statistics;
+pub(crate) mod verify;
+pub(crate) mod walk;
 
 use std::{
     io,
@@ -27,8 +27,8 @@ use std::{
 
 pub use crate::format::{
     file_name::LOST_AND_FOUND,
-    frame::{Frame, Kind},
-    op::{Encoding, Op, Put},
+    frame::Kind,
+    op::{Encoding, Op},
     payload::Payload,
 };
 use crate::{
@@ -44,7 +44,7 @@ use crate::{
 };
 
 /// Receives the progress: bytes done, and bytes in all.
-pub type Progress<'p> = &'p dyn Fn(u64, u64);
+pub(crate) type Progress<'p> = &'p dyn Fn(u64, u64);
 
 /// A data directory that is inspected.
 #[derive(Debug)]

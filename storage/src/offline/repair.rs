@@ -15,8 +15,8 @@
 //! the replacement, in any order, and last the MANIFEST. So a start finds the damage, a broken
 //! chain, or the repaired log. A repeated repair finds the same prefix.
 
-pub mod header;
-pub mod snapshot;
+pub(crate) mod header;
+pub(crate) mod snapshot;
 
 use std::{
     collections::BTreeSet,

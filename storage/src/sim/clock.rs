@@ -47,16 +47,6 @@ impl SimClock {
         hands.wall = if ms < 0 { hands.wall.saturating_sub(span) } else { hands.wall.saturating_add(span) };
     }
 
-    /// Sets the wall clock. No time passes.
-    pub fn set_wall(&self, wall: UnixMillis) {
-        self.hands().wall = Duration::from_millis(wall.0);
-    }
-
-    /// Sets the monotonic clock, as the start of another machine does.
-    pub fn set_monotonic(&self, since_start: Duration) {
-        self.hands().monotonic = since_start;
-    }
-
     // A mutex of the standard library, held for a few instructions: the concurrency tests need not schedule it.
     fn hands(&self) -> MutexGuard<'_, Hands> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

@@ -11,17 +11,17 @@
 //! Compiled only for tests and with the feature `sim`. Nothing here draws randomness from outside
 //! or reads a clock.
 
-pub mod around;
-pub mod choice;
-pub mod clock;
-pub mod crash;
-pub mod disk;
-pub mod faults;
+pub(crate) mod around;
+pub(crate) mod choice;
+pub(crate) mod clock;
+pub(crate) mod crash;
+pub(crate) mod disk;
+pub(crate) mod faults;
 mod file;
-pub mod no_log;
+pub(crate) mod no_log;
 mod op;
 mod state;
-pub mod units;
+pub(crate) mod units;
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use std::{
 use super::op::{Bytes, Change, Ino, NameOp};
 
 /// In the model a disk writes this number of bytes whole or not at all.
-pub const SECTOR: u64 = 512;
+pub(crate) const SECTOR: u64 = 512;
 
 /// The kernel moves the length of a file forward page by page while it takes a large write.
 const PAGE: u64 = 4096;

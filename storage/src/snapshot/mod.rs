@@ -10,8 +10,8 @@
 //!
 //! Not here: what the entries are and when a snapshot is due (`engine`).
 
-pub mod reader;
-pub mod writer;
+pub(crate) mod reader;
+pub(crate) mod writer;
 
 use std::{
     io,
@@ -30,12 +30,12 @@ pub fn path(data_dir: &Path, begin: u64) -> PathBuf {
 }
 
 /// The directory of an unfinished one.
-pub fn unfinished_path(data_dir: &Path, begin: u64) -> PathBuf {
+pub(crate) fn unfinished_path(data_dir: &Path, begin: u64) -> PathBuf {
     data_dir.join(SNAP_DIR).join(file_name::snapshot(begin) + TMP)
 }
 
 /// The directory of one that is copied from another node.
-pub fn copy_path(data_dir: &Path, begin: u64) -> PathBuf {
+pub(crate) fn copy_path(data_dir: &Path, begin: u64) -> PathBuf {
     data_dir.join(SNAP_DIR).join(file_name::snapshot(begin) + COPY)
 }
 
@@ -44,7 +44,7 @@ pub fn copy_path(data_dir: &Path, begin: u64) -> PathBuf {
 ///
 /// # Errors
 /// `Io`: the snapshot is not published.
-pub fn publish(vfs: &dyn Vfs, data_dir: &Path, from: &Path, begin: u64) -> Result<()> {
+pub(crate) fn publish(vfs: &dyn Vfs, data_dir: &Path, from: &Path, begin: u64) -> Result<()> {
     let to = path(data_dir, begin);
     let publish = || {
         vfs.sync_dir(from)?;
@@ -58,7 +58,7 @@ pub fn publish(vfs: &dyn Vfs, data_dir: &Path, from: &Path, begin: u64) -> Resul
 ///
 /// # Errors
 /// `Io`: it is where it was.
-pub fn set_aside(vfs: &dyn Vfs, data_dir: &Path, begin: u64) -> Result<()> {
+pub(crate) fn set_aside(vfs: &dyn Vfs, data_dir: &Path, begin: u64) -> Result<()> {
     let from = path(data_dir, begin);
     let to = data_dir.join(LOST_DIR).join(file_name::snapshot(begin) + "-snapshot");
     let moved = match vfs.rename(&from, &to) {
@@ -75,7 +75,7 @@ pub fn set_aside(vfs: &dyn Vfs, data_dir: &Path, begin: u64) -> Result<()> {
 ///
 /// # Errors
 /// The error of the file system; some files may already be removed.
-pub fn remove(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
+pub(crate) fn remove(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
     let entries = match vfs.list(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         outcome => outcome?,

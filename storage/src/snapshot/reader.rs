@@ -58,7 +58,7 @@ pub fn read_group(
 ///
 /// # Errors
 /// As [`read_group`], and what `pace` returns.
-pub fn verify_group(
+pub(crate) fn verify_group(
     vfs: &dyn Vfs,
     path: &Path,
     expected: Expected<'_>,
@@ -91,7 +91,7 @@ pub(crate) fn read_paced(
 ///
 /// # Errors
 /// `Io`. A missing file has no entries.
-pub fn salvage_group(
+pub(crate) fn salvage_group(
     vfs: &dyn Vfs,
     path: &Path,
     expected: Expected<'_>,

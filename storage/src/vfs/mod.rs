@@ -9,8 +9,8 @@
 
 #[cfg(test)]
 mod contract;
-pub mod memory;
-pub mod os;
+pub(crate) mod memory;
+pub(crate) mod os;
 
 use std::{
     fmt,
@@ -45,10 +45,10 @@ pub struct DirEntry {
 }
 
 /// The bytes of a whole sealed file.
-pub type Mapped = Box<dyn Deref<Target = [u8]> + Send + Sync>;
+pub(crate) type Mapped = Box<dyn Deref<Target = [u8]> + Send + Sync>;
 
 /// The alignment of offset, length and address that lets a write bypass the page cache.
-pub const DIRECT_ALIGN: usize = 4096;
+pub(crate) const DIRECT_ALIGN: usize = 4096;
 
 /// An exclusive lock on a file or a directory. Dropping it releases the lock.
 pub trait DirLock: Send + Sync + fmt::Debug {}
@@ -166,7 +166,7 @@ pub fn remove_if_there(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// The error of the file system.
-pub fn read_up_to(file: &dyn File, offset: u64, len: usize, buf: &mut Vec<u8>) -> io::Result<()> {
+pub(crate) fn read_up_to(file: &dyn File, offset: u64, len: usize, buf: &mut Vec<u8>) -> io::Result<()> {
     buf.resize(len, 0);
     let filled = fill(file, offset, buf)?;
     buf.truncate(filled);

@@ -10,22 +10,22 @@
 //! Not here: what a frame means (`engine`), its layout (`format`).
 
 pub(crate) mod blocks;
-pub mod committer;
-pub mod config;
+pub(crate) mod committer;
+pub(crate) mod config;
 mod damage;
 pub(crate) mod hold;
 mod member;
 mod pipeline;
-pub mod prefix;
-pub mod read;
-pub mod reader;
-pub mod recover;
-pub mod rewrite_tail;
+pub(crate) mod prefix;
+pub(crate) mod read;
+pub(crate) mod reader;
+pub(crate) mod recover;
+pub(crate) mod rewrite_tail;
 mod room;
-pub mod run;
-pub mod segment;
+pub(crate) mod run;
+pub(crate) mod segment;
 mod spares;
-pub mod staging;
+pub(crate) mod staging;
 mod steps;
 pub(crate) mod verify;
 

@@ -27,7 +27,7 @@ use crate::{
 
 /// A segment with at least one frame in the valid prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub(crate) struct Kept {
     /// Its first LSN, which is its name.
     pub first_lsn: u64,
     /// Its frames verify up to here.
@@ -38,7 +38,7 @@ pub struct Kept {
 
 /// Where the next segment would have to continue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Joint {
+pub(crate) struct Joint {
     /// First LSN of the segment before, 0 for none.
     pub segment: u64,
     /// Its exact length once cut.
@@ -47,7 +47,7 @@ pub struct Joint {
 
 /// The longest valid prefix of the log.
 #[derive(Clone, Debug, Default)]
-pub struct Prefix {
+pub(crate) struct Prefix {
     /// Its segments, in order. Only the last one may extend beyond the prefix.
     pub kept: Vec<Kept>,
     /// Where a segment behind it would have to continue.
@@ -65,7 +65,7 @@ pub struct Prefix {
 /// # Errors
 /// `Unsupported` if something in it is from a newer version, `Corrupt` if log and snapshot have
 /// different histories, `Io`.
-pub fn valid_prefix(source: Source<'_>) -> Result<Prefix> {
+pub(crate) fn valid_prefix(source: Source<'_>) -> Result<Prefix> {
     let snapshot = source.manifest.snapshot.as_ref();
     let begin = snapshot.map_or(0, |s| s.begin);
     let mut segments = all_segments(source)?;
@@ -138,12 +138,12 @@ fn continues(header: &SegmentHeader, joint: Joint, chain: Chain) -> bool {
 
 impl Prefix {
     /// The last kept segment, if a part of it does not belong to the prefix.
-    pub fn cut(&self) -> Option<&Kept> {
+    pub(crate) fn cut(&self) -> Option<&Kept> {
         self.kept.last().filter(|kept| kept.end < kept.len)
     }
 
     /// The paths of the files behind it.
-    pub fn paths_behind(&self, data_dir: &std::path::Path) -> Vec<PathBuf> {
+    pub(crate) fn paths_behind(&self, data_dir: &std::path::Path) -> Vec<PathBuf> {
         self.behind.iter().map(|first_lsn| file_name::segment_path(data_dir, *first_lsn)).collect()
     }
 }

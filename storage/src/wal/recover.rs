@@ -188,7 +188,7 @@ pub(crate) fn recover_frames(
 ///
 /// # Errors
 /// `Unsupported` or `Io`.
-pub fn without_snapshot(source: Source<'_>) -> Result<Option<Manifest>> {
+pub(crate) fn without_snapshot(source: Source<'_>) -> Result<Option<Manifest>> {
     without_snapshot_in(Layout::V1, source)
 }
 
@@ -214,7 +214,7 @@ pub(crate) fn without_snapshot_in(layout: Layout, source: Source<'_>) -> Result<
 ///
 /// # Errors
 /// As [`recover`].
-pub fn check_sealed(source: Source<'_>, progress: &dyn Fn(u64, u64)) -> Result<(u64, u64, u64)> {
+pub(crate) fn check_sealed(source: Source<'_>, progress: &dyn Fn(u64, u64)) -> Result<(u64, u64, u64)> {
     let segments = needed_segments(Layout::V1, source)?;
     let Some(first) = segments.first() else { return Ok((0, 0, 0)) };
     let total = segments.iter().rev().skip(1).map(|s| s.len).sum();

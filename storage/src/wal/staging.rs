@@ -11,7 +11,7 @@
 
 mod admission;
 mod append;
-pub mod group;
+pub(crate) mod group;
 mod wakeup;
 
 use std::{sync::Arc, task::Waker, time::Duration};

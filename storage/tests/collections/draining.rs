@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     What,
-    inner::format::payload::{Ops, Payload},
+    format::payload::{Ops, Payload},
 };
 
 use super::*;

@@ -1,6 +1,6 @@
 //! A transaction that flushes is one frame, in both format versions.
 
-use emberkeep_storage::{What, inner::format::payload::Payload};
+use emberkeep_storage::internal::{What, format::payload::Payload};
 
 use super::*;
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_storage::{Entry, FrozenView};
+use emberkeep_storage::{Entry, internal::FrozenView};
 
 use super::*;
 

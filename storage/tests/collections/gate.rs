@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     Archive, PointInTime,
     format::manifest::Manifest,
     sim::{choice::Choice, disk::SimDisk},

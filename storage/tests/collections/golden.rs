@@ -1,9 +1,9 @@
 //! The bytes of format version 2, pinned: the ops of every type and step, and a data directory with a collection in parts. Every
 //! later release must read them. `crate::golden` says how they are written; once released they never change.
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     PATCHED_LEN_MIN,
-    inner::format::{
+    format::{
         collection::Tag,
         op::Op,
         payload::{Ops, Payload},

@@ -1,6 +1,9 @@
 //! Eviction keeps what its scope protects, and never leaves a part of a collection.
 
-use emberkeep_storage::{Eviction, Scope, What};
+use emberkeep_storage::{
+    Eviction,
+    internal::{Scope, What},
+};
 
 use super::*;
 use crate::{copy::copy_whole, follow::ship};

@@ -18,12 +18,15 @@ mod watching;
 use std::time::Duration;
 
 use emberkeep_storage::{
-    Aborted, AckBarrier, DataType, Element, Engine, Error, ErrorKind, Expiry, Fsync, Key, OpenOptions, Scope,
-    Settings, Transaction, UnixMillis, Write,
-    inner::random::Random,
-    lab::{
-        history::{State, difference, state_of},
-        transactions as generated,
+    Aborted, AckBarrier, DataType, Element, Engine, Error, ErrorKind, Expiry, Fsync, Key, Settings,
+    Transaction, UnixMillis, Write,
+    internal::{
+        OpenOptions, Scope,
+        lab::{
+            history::{State, difference, state_of},
+            transactions as generated,
+        },
+        random::Random,
     },
 };
 

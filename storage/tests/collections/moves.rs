@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use emberkeep_storage::{
-    Chosen, Cursor, Outgoing, Share,
-    inner::format::{op::Op, payload::Ops},
+    Cursor,
+    internal::{
+        Chosen, Outgoing, Share,
+        format::{op::Op, payload::Ops},
+    },
 };
 
 use super::{expiry::settle, *};

@@ -1,6 +1,9 @@
 //! Keys with a prefix that the configuration protects expire, but are never evicted.
 
-use emberkeep_storage::{Eviction, OpenOptions, Scope, TierSettings};
+use emberkeep_storage::{
+    Eviction,
+    internal::{OpenOptions, Scope, TierSettings},
+};
 
 use super::*;
 use crate::{copy::copy_whole, follow::ship};

@@ -7,10 +7,13 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Components, PATCHED_LEN_MIN,
-    inner::format::payload::{Ops, Payload},
-    sim::around::{Around, wrap},
-    vfs::File,
+    Components,
+    internal::{
+        PATCHED_LEN_MIN,
+        format::payload::{Ops, Payload},
+        sim::around::{Around, wrap},
+        vfs::File,
+    },
 };
 
 use super::*;
@@ -191,7 +194,7 @@ fn a_reader_of_changes_gets_the_length_and_the_media_type_of_a_renamed_string() 
         .unwrap();
     let mut reader = engine.read_changes(0, None).unwrap();
     run(&engine, |tx| Ok(tx.rename("old".into(), "new".into())));
-    let emberkeep_storage::What::Put(new) =
+    let emberkeep_storage::internal::What::Put(new) =
         reader.read(1 << 20, 0, &|key| key == b"new").unwrap().remove(0).what
     else {
         panic!()

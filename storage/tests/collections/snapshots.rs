@@ -8,13 +8,15 @@ use std::{
 
 use emberkeep_storage::{
     Components,
-    inner::format::snapshot::{BLOCK_HEADER_LEN, SNAPSHOT_EDGE_LEN, block_len_claimed},
-    offline::{
-        inspect::{Fact, Soundness, inspect},
-        repair::{Assessment, Exclusive},
+    internal::{
+        format::snapshot::{BLOCK_HEADER_LEN, SNAPSHOT_EDGE_LEN, block_len_claimed},
+        offline::{
+            inspect::{Fact, Soundness, inspect},
+            repair::{Assessment, Exclusive},
+        },
+        sim::around::{Around, wrap},
+        vfs::{File, Vfs},
     },
-    sim::around::{Around, wrap},
-    vfs::{File, Vfs},
 };
 
 use super::*;

@@ -10,9 +10,12 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Background, Components, DataSet, Eviction, OpenOptions, Scope, TierSettings, TierStats,
-    sim::around::{Around, wrap},
-    vfs::File,
+    Background, Components, Eviction,
+    internal::{
+        DataSet, OpenOptions, Scope, TierSettings, TierStats,
+        sim::around::{Around, wrap},
+        vfs::File,
+    },
 };
 
 use super::*;

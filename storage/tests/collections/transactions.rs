@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use emberkeep_storage::{Codec, PATCHED_LEN_MIN};
+use emberkeep_storage::{Codec, internal::PATCHED_LEN_MIN};
 
 use super::*;
 

@@ -5,7 +5,7 @@ use std::{
     task::{Context, Waker},
 };
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     Waiter, Watch,
     stream::{Fields, Group, Record, StreamId},
 };

@@ -1,4 +1,4 @@
-//! A part of what the crash laboratory does with more time (`examples/crash_explore`): the same scenarios in every run, for
+//! A part of what the crash laboratory does with more time (`emberkeep crash-explore`): the same scenarios in every run, for
 //! each mode; small runs with every legal image of a cut that has at most 256, and otherwise with a random choice. It must also
 //! find the bugs that are planted for it.
 //!
@@ -9,20 +9,22 @@ use std::{env, panic};
 
 use emberkeep_storage::{
     Fsync,
-    lab::{
-        Machine,
-        check::Tally,
-        explore::{Failure, describe, explore, find, replay},
-        history::{History, difference, state_of},
-        planted::Planted,
-        record::{BEGIN, Run},
-        scenario::{Scenario, Size},
-        shrink::shrink,
-        step::Step,
-    },
-    sim::{
-        choice::{Choice, Plan},
-        crash::CrashPoint,
+    internal::{
+        lab::{
+            Machine,
+            check::Tally,
+            explore::{Failure, describe, explore, find, replay},
+            history::{History, difference, state_of},
+            planted::Planted,
+            record::{BEGIN, Run},
+            scenario::{Scenario, Size},
+            shrink::shrink,
+            step::Step,
+        },
+        sim::{
+            choice::{Choice, Plan},
+            crash::CrashPoint,
+        },
     },
 };
 

@@ -5,7 +5,7 @@
 
 use emberkeep_storage::{
     Engine,
-    sim::{
+    internal::sim::{
         disk::SimDisk,
         faults::{Call, Effect, Errno, Fault},
     },

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use emberkeep_storage::inner::format::{
+use emberkeep_storage::internal::format::{
     checksum::Salt,
     frame::{self, Kind},
     segment::{SEGMENT_HEADER_LEN, SegmentHeader},

@@ -15,9 +15,13 @@ mod stalls;
 use std::path::{Path, PathBuf};
 
 use emberkeep_storage::{
-    Commit, Condition, Engine, Error, ErrorKind, Fsync, RecoveryReport, Write,
-    inner::{format::segment::SegmentHeader, random::Random},
-    sim::{choice::Choice, crash::CrashPoint},
+    Commit, Condition, Engine, Error, ErrorKind, Fsync, Write,
+    internal::{
+        RecoveryReport,
+        format::segment::SegmentHeader,
+        random::Random,
+        sim::{choice::Choice, crash::CrashPoint},
+    },
 };
 
 use crate::lab::{DIR, Lab, Tree, Values, same_tree, small, tree, values};
@@ -84,7 +88,7 @@ impl Rest {
 }
 
 /// A laboratory with the clock and the settings of `lab`, on another disk.
-fn on(disk: emberkeep_storage::sim::disk::SimDisk, lab: &Lab) -> Lab {
+fn on(disk: emberkeep_storage::internal::sim::disk::SimDisk, lab: &Lab) -> Lab {
     Lab { disk, clock: lab.clock.clone(), settings: lab.settings.clone() }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use emberkeep_storage::{
     Expiry, Lsn,
-    sim::faults::{Call, Effect, Fault},
+    internal::sim::faults::{Call, Effect, Fault},
 };
 
 use super::*;

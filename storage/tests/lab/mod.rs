@@ -12,12 +12,15 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Background, Components, Cursor, DataSet, Engine, Error, Fsync, Key, Lsn, Result, Settings, UnixMillis,
-    sim::{clock::SimClock, disk::SimDisk},
-    vfs::Vfs,
+    Background, Components, Cursor, Engine, Error, Fsync, Key, Lsn, Result, Settings, UnixMillis,
+    internal::{
+        DataSet,
+        sim::{clock::SimClock, disk::SimDisk},
+        vfs::Vfs,
+    },
 };
 
-pub use self::environment::{is_full_size, sampled, seed_bytes, seeds};
+pub(crate) use self::environment::{is_full_size, sampled, seed_bytes, seeds};
 
 /// Where the data lives on the simulated disk.
 pub const DIR: &str = "/data";

@@ -4,18 +4,20 @@ use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{
     Codec, Eviction, UnixMillis,
-    inner::format::{
-        Defect,
-        checksum::Salt,
-        early_v1,
-        frame::Kind,
-        manifest::Manifest,
-        payload::{Payload, RunStart},
-        segment::SEGMENT_HEADER_LEN,
-        snapshot::{Block, BlockDecoder, SNAPSHOT_EDGE_LEN, SnapshotHeader},
+    internal::{
+        format::{
+            Defect,
+            checksum::Salt,
+            early_v1,
+            frame::Kind,
+            manifest::Manifest,
+            payload::{Payload, RunStart},
+            segment::SEGMENT_HEADER_LEN,
+            snapshot::{Block, BlockDecoder, SNAPSHOT_EDGE_LEN, SnapshotHeader},
+        },
+        offline::Directory,
+        sim::disk::SimDisk,
     },
-    offline::Directory,
-    sim::disk::SimDisk,
 };
 
 use super::{

@@ -4,13 +4,15 @@ use std::path::Path;
 
 use emberkeep_storage::{
     ErrorKind,
-    inner::format::manifest::Manifest,
-    sim::{
-        choice::{Choice, Plan},
-        disk::SimDisk,
-        faults::{Call, Effect, Errno, Fault},
+    internal::{
+        format::manifest::Manifest,
+        sim::{
+            choice::{Choice, Plan},
+            disk::SimDisk,
+            faults::{Call, Effect, Errno, Fault},
+        },
+        vfs::Vfs,
     },
-    vfs::Vfs,
 };
 
 use super::{

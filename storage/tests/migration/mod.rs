@@ -10,8 +10,10 @@ use std::{fs, path::Path};
 
 use emberkeep_storage::{
     Cursor, Engine, Entry, Fsync, Key, Write,
-    inner::format::{checksum::crc32, early_v1},
-    sim::{choice::Choice, disk::SimDisk},
+    internal::{
+        format::{checksum::crc32, early_v1},
+        sim::{choice::Choice, disk::SimDisk},
+    },
 };
 
 use crate::lab::{DIR, Lab, small};

@@ -3,18 +3,21 @@
 use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{
-    Archive, DataSet, Error, ErrorKind, holds_data,
-    offline::{
-        Directory,
-        inspect::{Soundness, inspect},
-        needs_migration,
-        repair::Exclusive,
+    Error, ErrorKind,
+    internal::{
+        Archive, DataSet, holds_data,
+        offline::{
+            Directory,
+            inspect::{Soundness, inspect},
+            needs_migration,
+            repair::Exclusive,
+        },
+        sim::{
+            disk::SimDisk,
+            faults::{Call, Effect, Errno, Fault},
+        },
+        vfs::Vfs,
     },
-    sim::{
-        disk::SimDisk,
-        faults::{Call, Effect, Errno, Fault},
-    },
-    vfs::Vfs,
 };
 
 use super::{MANIFESTS, STAGING, early, entries, lab_on, text};

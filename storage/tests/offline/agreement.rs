@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use emberkeep_storage::{
     ErrorKind,
-    offline::{
+    internal::offline::{
         repair::{Assessment, Exclusive},
         verify::Verdict,
     },
@@ -17,7 +17,7 @@ struct Random(u64);
 
 impl Random {
     fn below(&mut self, n: usize) -> usize {
-        (emberkeep_storage::random::splitmix64(&mut self.0) % n as u64) as usize
+        (emberkeep_storage::internal::random::splitmix64(&mut self.0) % n as u64) as usize
     }
 }
 

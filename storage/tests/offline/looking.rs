@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, path::Path};
 
 use emberkeep_storage::{
     ErrorKind,
-    offline::{
+    internal::offline::{
         Directory,
         inspect::{Fact, Soundness, inspect},
         segments::{State, log_files},

@@ -16,12 +16,14 @@ use std::{
 
 use emberkeep_storage::{
     Condition, Cursor, Engine, Fsync, Key, Result, Write,
-    offline::{
-        Directory,
-        verify::{Check, verify},
+    internal::{
+        offline::{
+            Directory,
+            verify::{Check, verify},
+        },
+        sim::{clock::SimClock, disk::SimDisk},
+        vfs::Vfs,
     },
-    sim::{clock::SimClock, disk::SimDisk},
-    vfs::Vfs,
 };
 
 use crate::lab::{DIR, Lab, small};
@@ -185,7 +187,7 @@ impl Rest {
 
 /// The disk when all writes have reached it.
 fn at_rest(disk: &SimDisk) -> SimDisk {
-    use emberkeep_storage::sim::choice::Choice;
+    use emberkeep_storage::internal::sim::choice::Choice;
     disk.image(disk.op_count(), &Choice::All)
 }
 
@@ -206,7 +208,7 @@ fn state_of(engine: &Engine) -> State {
 /// The file that a start would name.
 #[track_caller]
 fn bad_place(rest: &Rest) -> PathBuf {
-    use emberkeep_storage::offline::verify::Verdict;
+    use emberkeep_storage::internal::offline::verify::Verdict;
     match rest.verify().unwrap().verdict {
         Verdict::Bad(e) => e.place().unwrap().file.clone(),
         other => panic!("{other:?}"),

@@ -8,22 +8,22 @@ use std::{
 
 use emberkeep_storage::{
     Condition, Engine, Error, ErrorKind, Fsync, Lsn, UnixMillis, Write,
-    inner::{
+    internal::{
         format::{checksum::Salt, snapshot::SnapshotHeader},
+        offline::{
+            repair::{Assessment, Exclusive, Plan, snapshot::SnapshotPlan},
+            salvage::Change,
+            verify::Verdict,
+            walk::{Seen, walk},
+        },
+        sim::{choice, crash::CrashPoint},
         snapshot::{
             self,
             reader::{Expected, read_group},
             writer::GroupWriter,
         },
+        vfs::Vfs,
     },
-    offline::{
-        repair::{Assessment, Exclusive, Plan, snapshot::SnapshotPlan},
-        salvage::Change,
-        verify::Verdict,
-        walk::{Seen, walk},
-    },
-    sim::{choice, crash::CrashPoint},
-    vfs::Vfs,
 };
 
 use super::{DIR, History, Rest, state_of};

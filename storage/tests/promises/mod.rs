@@ -34,9 +34,10 @@ use std::{
 
 use emberkeep_storage::{
     AckBarrier, Action, Background, BatchOp, BatchOutcome, Commit, Components, Condition, Cursor,
-    DeleteOutcome, Engine, ErrorKind, Eviction, Expiry, Fsync, Gate, Incr, IncrOutcome, Key, Level, Lsn,
-    MaySync, PutOutcome, Settings, UnixMillis, Write,
-    inner::{
+    DeleteOutcome, Engine, ErrorKind, Eviction, Expiry, Fsync, Incr, IncrOutcome, Key, Level, Lsn,
+    PutOutcome, Settings, UnixMillis, Write,
+    internal::{
+        Gate, MaySync,
         format::{
             checksum::Salt,
             frame::{self, Kind},
@@ -45,21 +46,21 @@ use emberkeep_storage::{
             segment::{SEGMENT_HEADER_LEN, SegmentHeader},
         },
         halt::Halt,
+        lab::history::History,
+        lsn::LogPosition,
         random::Random,
+        sim::{
+            choice::{Choice, Plan},
+            clock::SimClock,
+            disk::SimDisk,
+            faults::{Call, Effect, Errno, Fault},
+        },
+        vfs::{DirEntry, DirLock, File, OpenMode, Vfs},
         wal::{
             self, Tail, Wal,
             staging::{Body, Urgency},
         },
     },
-    lab::history::History,
-    lsn::LogPosition,
-    sim::{
-        choice::{Choice, Plan},
-        clock::SimClock,
-        disk::SimDisk,
-        faults::{Call, Effect, Errno, Fault},
-    },
-    vfs::{DirEntry, DirLock, File, OpenMode, Vfs},
 };
 
 use crate::lab::{DIR, Lab, small};

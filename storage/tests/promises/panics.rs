@@ -3,9 +3,11 @@
 use std::{io::IoSlice, sync::atomic::AtomicBool, thread};
 
 use emberkeep_storage::{
-    clock::Clock,
-    inner::format::payload::Reason,
-    sim::around::{Around, wrap},
+    Clock,
+    internal::{
+        format::payload::Reason,
+        sim::around::{Around, wrap},
+    },
 };
 
 use super::*;

@@ -1,6 +1,6 @@
 //! What a replica does not do, how it becomes a primary, and what readers get while an index is loaded again.
 
-use emberkeep_storage::Role;
+use emberkeep_storage::internal::Role;
 
 use super::*;
 use crate::lab::{Tree, Values, tree, values};

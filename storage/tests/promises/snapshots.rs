@@ -1,8 +1,8 @@
 //! Writes in the middle of a snapshot (I10), clocks, and terms.
 
 use emberkeep_storage::{
-    clock::Clock,
-    offline::repair::{Assessment, Exclusive},
+    Clock,
+    internal::offline::repair::{Assessment, Exclusive},
 };
 
 use super::*;

@@ -3,9 +3,12 @@
 use std::sync::{Arc, OnceLock};
 
 use emberkeep_storage::{
-    Agree, Background, Components, Engine, ErrorKind, Lsn, Result, Settings, Write,
-    sim::{clock::SimClock, disk::SimDisk},
-    unconfirmed,
+    Background, Components, Engine, ErrorKind, Lsn, Result, Settings, Write,
+    internal::{
+        Agree,
+        sim::{clock::SimClock, disk::SimDisk},
+        unconfirmed,
+    },
 };
 use shuttle::{future::block_on, thread};
 

@@ -3,10 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use emberkeep_storage::{
-    AckBarrier, Background, Components, Condition, Engine, Expiry, OpenOptions, Scope, Settings,
-    TierSettings, Write,
-    lab::history::state_of,
-    sim::{clock::SimClock, disk::SimDisk},
+    AckBarrier, Background, Components, Condition, Engine, Expiry, Settings, Write,
+    internal::{
+        OpenOptions, Scope, TierSettings,
+        lab::history::state_of,
+        sim::{clock::SimClock, disk::SimDisk},
+    },
 };
 use shuttle::{
     future::block_on,

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use emberkeep_storage::{
     AckBarrier, Action, Background, BatchOp, Components, DataType, Engine, Error, Fsync, Key, Settings,
     Transaction, Write,
-    lab::history::state_of,
-    sim::{clock::SimClock, disk::SimDisk},
+    internal::{
+        lab::history::state_of,
+        sim::{clock::SimClock, disk::SimDisk},
+    },
 };
 use shuttle::{
     future::block_on,

@@ -53,7 +53,7 @@ fn an_attached_set_names_the_slots_that_it_got_after_its_backup() {
     live.sets[1].says("their keys may be missing");
     let output = live.sets[1].output();
     let named = output.split("older ones, slots=").nth(1).unwrap().split('"').next().unwrap();
-    assert_eq!(named.parse::<emberkeep::placement::Slots>().unwrap().len(), 4096);
+    assert_eq!(named.parse::<emberkeep::internal::placement::Slots>().unwrap().len(), 4096);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use super::witness;
 use crate::support::{

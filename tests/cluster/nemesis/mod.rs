@@ -14,7 +14,7 @@ mod witness;
 
 use std::{thread, time::Duration};
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use self::{
     counter::Counter,

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpStream};
 
-use emberkeep_client::Connection;
+use emberkeep_client::internal::Connection;
 use rustix::net::{self, AddressFamily, SocketType};
 
 use super::{check, replica_of, start};

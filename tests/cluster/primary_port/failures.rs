@@ -96,7 +96,7 @@ fn jobs_that_were_popped_into_a_frozen_follower_come_back() {
         let workers = [(); 3].map(|()| ports[follower].connect_until(&["PING"]));
         workers
             .iter()
-            .try_for_each(|worker| emberkeep_client::Connection::send(worker, b"BLPOP q 0\r\n"))
+            .try_for_each(|worker| emberkeep_client::internal::Connection::send(worker, b"BLPOP q 0\r\n"))
             .ok()?;
         let are_blocked = |_| reply(set[primary].at, &["INFO", "clients"]).contains("blocked_clients:3");
         (0..100).any(are_blocked).then_some((primary, follower, workers))

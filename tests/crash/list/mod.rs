@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use self::linear::{Call, List, Op, check};
 use crate::support::{

@@ -115,24 +115,24 @@ pub(crate) fn exit() {
 }
 
 impl Scheduled {
-    pub fn new() -> Scheduled {
+    pub(crate) fn new() -> Scheduled {
         Scheduled(Box::leak(Box::default()))
     }
 
     /// Makes a new thread ready. Its parent calls this.
-    pub fn register(self, handle: usize) {
+    pub(crate) fn register(self, handle: usize) {
         lock(&STATE).threads.push(Thread { gate: self.0, handle, wait: None });
     }
 
     /// Waits for the first turn. The new thread calls this.
-    pub fn enter(self, label: Option<usize>) {
+    pub(crate) fn enter(self, label: Option<usize>) {
         self.0.pass();
         LABEL.set(label);
         OWN.set(Some(self));
     }
 
     /// Blocks. Returns false after a timeout.
-    pub fn wait(self, wait: Wait) -> bool {
+    pub(crate) fn wait(self, wait: Wait) -> bool {
         let mut state = lock(&STATE);
         state.thread(self).wait = Some(wait);
         self.switch(state);
@@ -140,21 +140,21 @@ impl Scheduled {
     }
 
     /// Blocks until the thread with this handle has ended.
-    pub fn join(self, handle: usize) {
+    pub(crate) fn join(self, handle: usize) {
         if lock(&STATE).threads.iter().any(|thread| thread.handle == handle) {
             self.wait(Wait { key: Some(handle), deadline: None });
         }
     }
 
     /// Ends up to `count_max` waits for this key. Returns their number.
-    pub fn wake(self, key: usize, count_max: usize) -> usize {
+    pub(crate) fn wake(self, key: usize, count_max: usize) -> usize {
         let mut state = lock(&STATE);
         let woken = state.wake(key, count_max);
         self.maybe_preempt(state);
         woken
     }
 
-    pub fn read_clock(self) -> Duration {
+    pub(crate) fn read_clock(self) -> Duration {
         let mut state = lock(&STATE);
         state.now += CLOCK_READ;
         let now = state.now;
@@ -162,7 +162,7 @@ impl Scheduled {
         now
     }
 
-    pub fn random_byte(self) -> u8 {
+    pub(crate) fn random_byte(self) -> u8 {
         lock(&STATE).below(256) as u8
     }
 

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 use serde_json::Value;
 
 use super::{faults::Fault, rows::Row};

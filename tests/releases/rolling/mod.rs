@@ -12,7 +12,7 @@ mod together;
 
 use std::{ops::Range, path::Path};
 
-use emberkeep_storage::format::FORMAT_VERSION_LATEST;
+use emberkeep_storage::internal::format::FORMAT_VERSION_LATEST;
 
 use self::deployment::{Deployment, members};
 use crate::support::{

@@ -234,7 +234,7 @@ fn is_too_long_for_lcs(ours: &Value) -> bool {
 
 fn is_latest(ours: &Value, theirs: &Value) -> bool {
     // In seconds. A remaining lifetime is shorter than the deadline.
-    let latest = emberkeep_storage::limits::DEADLINE_MAX as i64 / 2 / 1000;
+    let latest = emberkeep_storage::internal::limits::DEADLINE_MAX as i64 / 2 / 1000;
     matches!((ours, theirs), (Value::Int(ours), Value::Int(theirs)) if *ours > latest && theirs > ours)
 }
 

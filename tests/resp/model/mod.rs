@@ -15,9 +15,8 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Background, Components, Settings, UnixMillis,
-    clock::Clock,
-    sim::{clock::SimClock, disk::SimDisk},
+    Background, Clock, Components, Settings, UnixMillis,
+    internal::sim::{clock::SimClock, disk::SimDisk},
 };
 
 use self::plain::{Data, FORMS, Model, array, maybe, ranked};

@@ -1,6 +1,6 @@
 //! Libraries are a part of the data set.
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use crate::support::{
     Node,

@@ -8,8 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep::tool::crash_test::random::Random;
-use emberkeep_client::http1::write_request;
+use emberkeep::internal::tool::crash_test::random::Random;
+use emberkeep_client::internal::http1::write_request;
 
 use self::Activity::*;
 use super::{

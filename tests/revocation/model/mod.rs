@@ -14,7 +14,7 @@ mod deployment;
 mod oracle;
 mod steps;
 
-use emberkeep::tool::crash_test::random::Random;
+use emberkeep::internal::tool::crash_test::random::Random;
 
 use self::{
     clients::Clients,

@@ -21,7 +21,10 @@ use std::{
 };
 
 use emberkeep_benches::{key, open, profile, settings};
-use emberkeep_storage::{Background, Codec, Engine, Fsync, Settings, Write, compress, vfs::os::OsVfs};
+use emberkeep_storage::{
+    Background, Codec, Engine, Fsync, Settings, Write,
+    internal::{compress, vfs::os::OsVfs},
+};
 
 use crate::payload::Kind;
 

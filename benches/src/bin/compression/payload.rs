@@ -1,9 +1,7 @@
 //! Values to compress: documents as services cache them, and noise. The same in every run.
 
+use emberkeep::internal::tool::bench::json;
 use emberkeep_benches::draw;
-
-#[path = "../../../../src/tool/bench/json.rs"]
-mod json;
 
 /// A kind of value.
 #[derive(Clone, Copy)]

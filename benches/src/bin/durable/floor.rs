@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_storage::vfs::{OpenMode, Vfs, write_all_at};
+use emberkeep_storage::internal::vfs::{OpenMode, Vfs, write_all_at};
 
 const FILE_LEN: u64 = 64 << 20;
 const SLICE_LEN: usize = 1 << 20;

@@ -27,8 +27,10 @@ use std::{
 use emberkeep_benches::{key, open, profile, settings};
 use emberkeep_storage::{
     Background, Write,
-    inner::format::{frame, payload::MARK_LEN},
-    vfs::{Vfs, os::OsVfs},
+    internal::{
+        format::{frame, payload::MARK_LEN},
+        vfs::{Vfs, os::OsVfs},
+    },
 };
 
 use crate::{floor::Floor, slow_sync::slowed, waiters::Outcome};

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     sim::around::{Around, wrap},
     vfs::{File, Vfs, os::OsVfs},
 };

@@ -9,7 +9,8 @@ use emberkeep_benches::{
     settings,
 };
 use emberkeep_storage::{
-    Background, Engine, ErrorKind, Expiry, Fsync, Settings, Write, sim::no_log::no_log, vfs::os::OsVfs,
+    Background, Engine, ErrorKind, Expiry, Fsync, Settings, Write,
+    internal::{sim::no_log::no_log, vfs::os::OsVfs},
 };
 
 /// Far away, so that nothing expires.

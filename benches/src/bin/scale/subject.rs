@@ -5,8 +5,10 @@ use std::{collections::HashMap, path::Path, sync::Arc, sync::Mutex};
 use emberkeep_benches::{KEY_LEN, open, settings};
 use emberkeep_storage::{
     Background, Engine, ErrorKind, Fsync, Settings, Write,
-    sim::no_log::no_log,
-    vfs::{Vfs, os::OsVfs},
+    internal::{
+        sim::no_log::no_log,
+        vfs::{Vfs, os::OsVfs},
+    },
 };
 
 pub const VALUE: [u8; 32] = [b'v'; 32];

@@ -28,7 +28,7 @@ use emberkeep_benches::{
     report::{self, Flags},
     settings,
 };
-use emberkeep_storage::{Background, Fsync, Settings, vfs::os::OsVfs};
+use emberkeep_storage::{Background, Fsync, Settings, internal::vfs::os::OsVfs};
 
 use crate::load::{Load, Sample};
 

@@ -15,7 +15,7 @@ const REPLY_LEN_MAX: usize = (512 + 64) << 20;
 /// Decodes one reply after another.
 ///
 /// ```
-/// use emberkeep_client::resp::{Decoder, Value};
+/// use emberkeep_client::internal::resp::{Decoder, Value};
 ///
 /// let mut decoder = Decoder::default();
 /// assert_eq!(decoder.decode(b"*2\r\n:1\r\n$2\r\nh").unwrap(), (8, None));

@@ -25,7 +25,7 @@ fn member(set: u64, number: u64, lsn: u64, map: &Map) -> Answer {
 fn moving() -> Map {
     let mut map = Map::of_one("1".to_owned(), vec![]);
     map.join("2", 1, vec![]).unwrap();
-    map.plan(|_| true);
+    map.plan(|_, _| true);
     map
 }
 

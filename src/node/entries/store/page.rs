@@ -7,17 +7,19 @@
 use std::{borrow::Cow, fmt, io};
 
 use emberkeep_storage::{
-    Collection, DataType, Element, Entry, Key, Moment,
-    stream::{Group, Stream, StreamId},
+    Collection, DataType, Element, Entry, Key,
+    internal::{
+        Moment,
+        stream::{Group, Stream, StreamId},
+    },
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
-use crate::node::{
-    Node,
+use crate::{
     error::{Code, Error, Result},
     export::RecordJson,
-    run_for,
+    node::{Node, run_for},
     text::{Base64, Text, decode64, encode64},
 };
 

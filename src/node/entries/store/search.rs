@@ -4,7 +4,11 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use emberkeep_storage::{AckBarrier, Cursor, DataType, Entry, Key, ScanPage};
 
-use crate::node::{Node, error::Result, glob, run_blocking};
+use crate::{
+    error::Result,
+    glob,
+    node::{Node, run_blocking},
+};
 
 /// A request stops scanning after this time, which it checks after every `STEP` keys.
 const TIME_MAX: Duration = Duration::from_millis(25);

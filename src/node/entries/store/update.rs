@@ -3,10 +3,9 @@
 use emberkeep_storage::{Condition, Expiry, Incr, IncrOutcome, Key, Level, TouchOutcome};
 
 use super::{Written, for_engine};
-use crate::node::{
-    Node,
+use crate::{
     error::{Code, Error, Result},
-    time::expiry,
+    node::{Node, time::expiry},
 };
 
 impl Node {
@@ -38,7 +37,7 @@ impl Node {
             IncrOutcome::Overflow => "the sum does not fit into 64 bits",
         };
         // The error reveals the state of the key, which must be durable first.
-        self.wait_for(barrier).await?;
+        self.log().wait_for(barrier).await?;
         Err(Error::new(Code::WrongType, why))
     }
 
@@ -66,7 +65,7 @@ impl Node {
             TouchOutcome::Absent => Error::precondition_failed(None),
             TouchOutcome::Refused { current } => Error::precondition_failed(current),
         };
-        self.wait_for(barrier).await.and(Err(error))
+        self.log().wait_for(barrier).await.and(Err(error))
     }
 
     fn engine_expiry(&self, expiry: Expiry) -> Result<Expiry> {

@@ -2,20 +2,20 @@
 
 use std::{collections::BTreeSet, io, path::Path};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_storage::{
     Lsn,
-    format::file_name::RECOVERY_FILE,
-    vfs::{OpenMode, Vfs, read_exact_at},
+    internal::{
+        format::file_name::RECOVERY_FILE,
+        vfs::{OpenMode, Vfs, read_exact_at},
+    },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        export::NewFile,
-        topology::{cluster::ClusterMetadata, role::Formed},
-    },
+    error::{Code, Error, Result},
+    export::NewFile,
+    node::topology::{cluster::ClusterMetadata, role::Formed},
     placement::{FIRST, zone_policy::ZonePolicy},
 };
 
@@ -43,17 +43,17 @@ pub(crate) struct RecoveryPlan {
 impl RecoveryPlan {
     /// # Errors
     /// `Io`, also if the file is malformed.
-    pub fn load(vfs: &dyn Vfs, dir: &Path) -> Result<Option<RecoveryPlan>> {
+    pub(crate) fn load(vfs: &dyn Vfs, dir: &Path) -> Result<Option<RecoveryPlan>> {
         read_json(vfs, &dir.join(RECOVERY_FILE), RecoveryPlan::is_sound)
     }
 
     /// # Errors
     /// `Io`.
-    pub fn save(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    pub(crate) fn save(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         write_json(vfs, dir, RECOVERY_FILE, self)
     }
 
-    pub fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         [self.id, self.set.founder].iter().all(|id| self.set.members.contains_key(id))
             && !self.former_ids.contains(&self.id)
             && self
@@ -62,41 +62,41 @@ impl RecoveryPlan {
                 .all(|(own, common)| common.map.is_sound() && common.map.sets.contains_key(own))
     }
 
-    pub fn zone(&self) -> &str {
+    pub(crate) fn zone(&self) -> &str {
         self.policy.primary.as_deref().unwrap_or_default()
     }
 
     /// The term base of all new sets.
-    pub fn base(&self) -> u64 {
+    pub(crate) fn base(&self) -> u64 {
         self.set.members[&self.id].base
     }
 
     /// Whether a log that ends here has a frame of a new set.
-    pub fn has_begun_by(&self, lsn: Lsn) -> bool {
+    pub(crate) fn has_begun_by(&self, lsn: Lsn) -> bool {
         lsn.term() > self.base()
     }
 
     /// Whether this plan gave a member this id, and a log with this policy still lacks the plan's.
-    pub fn is_pending(&self, id: u64, logged: &ZonePolicy) -> bool {
+    pub(crate) fn is_pending(&self, id: u64, logged: &ZonePolicy) -> bool {
         self.id == id && logged.revision < self.policy.revision
     }
 
-    pub fn is_founder(&self) -> bool {
+    pub(crate) fn is_founder(&self) -> bool {
         self.id == self.set.founder
     }
 
     /// Whether this survivor founds the first set, and so decides for all.
-    pub fn is_decider(&self) -> bool {
+    pub(crate) fn is_decider(&self) -> bool {
         self.is_founder() && self.cluster.as_ref().is_none_or(|(own, _)| *own == FIRST)
     }
 
     /// The address of the founder of this survivor's set.
-    pub fn founder(&self) -> Option<Address> {
+    pub(crate) fn founder(&self) -> Option<Address> {
         self.set.members[&self.set.founder].http.parse().ok()
     }
 
     /// The address of the founder of the first set.
-    pub fn decider(&self) -> Option<Address> {
+    pub(crate) fn decider(&self) -> Option<Address> {
         match &self.cluster {
             Some((_, common)) => common.map.nodes(FIRST).first().map(|node| node.http.clone()),
             None => self.founder(),

@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
-use emberkeep_storage::{
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::{
     format::file_name::RECOVERY_FILE, ledger::Ledger, quarantine::lock_directory, vfs::Vfs,
 };
 use serde::{Deserialize, Serialize};
@@ -18,12 +18,10 @@ use tokio::time::Instant;
 
 use super::plan::{RecoveryPlan, read_json, write_json};
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        topology::{
-            Topology,
-            role::{Decision, Membership},
-        },
+    error::{Code, Error, Result},
+    node::topology::{
+        Topology,
+        role::{Decision, Membership},
     },
     sync::Mutex,
 };
@@ -46,7 +44,7 @@ pub(crate) struct Proposal {
 impl Proposal {
     /// Whether a founder must wait for this node while it starts. A survivor may itself wait for the founder. A member that the
     /// operator has given up counts again after the election, because it may have taken writes since.
-    pub fn awaits(&self, at: &Address) -> bool {
+    pub(crate) fn awaits(&self, at: &Address) -> bool {
         if self.given_up.contains(at) { self.is_accepted } else { !self.plan.nodes.contains(at) }
     }
 
@@ -60,7 +58,7 @@ impl Proposal {
     ///
     /// # Errors
     /// `Io`. The next startup continues.
-    pub fn change_role(plan: &RecoveryPlan, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    pub(crate) fn change_role(plan: &RecoveryPlan, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         plan.save(vfs, dir)?;
         Ledger::discard(vfs, dir).map_err(Error::from_engine)?;
         let membership = Membership { id: plan.id, set: Some(plan.set.clone()), ..Membership::default() };
@@ -71,7 +69,7 @@ impl Proposal {
     ///
     /// # Errors
     /// `Locked`, `Io`.
-    pub fn repair_role(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    pub(crate) fn repair_role(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         let Some(old) = Decision::load(vfs, dir)?.membership.filter(|old| !old.is_given_up) else {
             return Ok(());
         };
@@ -107,24 +105,24 @@ pub(in crate::node) struct Proposed {
 impl Topology {
     /// # Errors
     /// `Io`, also if the file is malformed.
-    pub fn load_proposal(&self) -> Result<()> {
+    pub(crate) fn load_proposal(&self) -> Result<()> {
         *self.zones.proposed.stored.lock() =
             Proposal::load(&*self.storage.vfs, self.storage.data_dir())?.map(Arc::new);
         Ok(())
     }
 
-    pub fn proposal(&self) -> Option<Arc<Proposal>> {
+    pub(crate) fn proposal(&self) -> Option<Arc<Proposal>> {
         self.zones.proposed.stored.lock().clone()
     }
 
     /// Whether this member has followed its old set since it stored this plan.
-    pub fn has_outgrown(&self, proposal: &Proposal) -> bool {
+    pub(crate) fn has_outgrown(&self, proposal: &Proposal) -> bool {
         !proposal.is_accepted && self.storage.stats().appended.0 != proposal.plan.lsn
     }
 
     /// # Errors
     /// `Io`.
-    pub fn store_proposal(&self, proposal: Proposal) -> Result<()> {
+    pub(crate) fn store_proposal(&self, proposal: Proposal) -> Result<()> {
         let _writing = self.zones.proposed.writing.lock();
         write_json(&*self.storage.vfs, self.storage.data_dir(), PROPOSAL_FILE, &proposal)?;
         *self.zones.proposed.stored.lock() = Some(Arc::new(proposal));
@@ -135,23 +133,23 @@ impl Topology {
     ///
     /// # Errors
     /// `Io`.
-    pub fn remove_accepted_proposal(&self) -> Result<()> {
+    pub(crate) fn remove_accepted_proposal(&self) -> Result<()> {
         let _writing = self.zones.proposed.writing.lock();
         let accepted = self.zones.proposed.stored.lock().take_if(|stored| stored.is_accepted);
         accepted.map_or(Ok(()), |_| remove(&*self.storage.vfs, self.storage.data_dir(), PROPOSAL_FILE))
     }
 
-    pub fn note_recovery_step(&self) {
+    pub(crate) fn note_recovery_step(&self) {
         *self.zones.proposed.last_step.lock() = Some(Instant::now());
     }
 
     /// The time since the last step of a recovery for which this member has stopped.
-    pub fn since_recovery_step(&self) -> Option<Duration> {
+    pub(crate) fn since_recovery_step(&self) -> Option<Duration> {
         self.zones.proposed.last_step.lock().map(|at| at.elapsed())
     }
 
     /// Restarts with the [`mandate`](Self::mandate) for the stored plan.
-    pub fn restart_with_mandate(&self) {
+    pub(crate) fn restart_with_mandate(&self) {
         if let Some(proposal) = self.proposal() {
             self.zones.proposed.mandate.get_or_init(|| proposal.plan.id);
         }
@@ -159,7 +157,7 @@ impl Topology {
     }
 
     /// The id in the plan that the next startup may decide on. The mandate is never stored, so a crash revokes it.
-    pub fn mandate(&self) -> Option<u64> {
+    pub(crate) fn mandate(&self) -> Option<u64> {
         self.zones.proposed.mandate.get().copied()
     }
 }

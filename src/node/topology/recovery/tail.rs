@@ -6,14 +6,14 @@
 use bytes::Bytes;
 use emberkeep_storage::{
     Engine, Lsn, UnixMillis,
-    format::{
+    internal::format::{
         checksum::Salt,
         frame,
         payload::{self, Payload},
     },
 };
 
-use crate::node::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result};
 
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
@@ -29,7 +29,7 @@ impl Tail {
     ///
     /// # Errors
     /// `CorruptRecord`, and the errors of a read.
-    pub async fn of(engine: &Engine, groups: Vec<Bytes>) -> Result<Tail> {
+    pub(crate) async fn of(engine: &Engine, groups: Vec<Bytes>) -> Result<Tail> {
         let salt = Salt(engine.data_set().map_err(Error::from_engine)?.salt);
         let end = engine.position().await.map_err(Error::from_engine)?;
         let damaged = |defect| Error::new(Code::CorruptRecord, format!("its ledger is damaged: {defect}"));

@@ -16,17 +16,20 @@ use std::{
 };
 
 use emberkeep_storage::{
-    ErrorKind, ORIGIN_FILE,
-    offline::{
-        Directory,
-        inspect::{Fact, Inspection, Soundness},
+    ErrorKind,
+    internal::{
+        ORIGIN_FILE,
+        offline::{
+            Directory,
+            inspect::{Fact, Inspection, Soundness},
+        },
+        vfs::{OpenMode, Vfs, read_exact_at},
     },
-    vfs::{OpenMode, Vfs, read_exact_at},
 };
 use serde::{Deserialize, Serialize};
 
 use super::Decision;
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
     export::NewFile,
 };

@@ -1,13 +1,15 @@
 //! The promotion of a read replica. It is refused while another node may take writes for the same data.
 
-use emberkeep_client::Address;
-use emberkeep_storage::{Position, Role};
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::{Position, Role};
 
 use super::{Claim, Decision, Promotion, Topology};
-use crate::node::{
-    blocking::run_blocking,
+use crate::{
     error::{Error, Result},
-    replication::{HandOver, Link, Order, TakeOverAnswer, Upstream},
+    node::{
+        blocking::run_blocking,
+        replication::{HandOver, Link, Order, TakeOverAnswer, Upstream},
+    },
 };
 
 impl Topology {

@@ -8,14 +8,12 @@ use std::{
     path::Path,
 };
 
-use emberkeep_storage::vfs::{OpenMode, Vfs, read_exact_at};
+use emberkeep_storage::internal::vfs::{OpenMode, Vfs, read_exact_at};
 
 use crate::{
-    node::{
-        error::{Code, Error, Result},
-        export::NewFile,
-        topology::Topology,
-    },
+    error::{Code, Error, Result},
+    export::NewFile,
+    node::topology::Topology,
     placement::{FIRST, Map, Placement},
 };
 
@@ -25,7 +23,7 @@ const FILE_LEN_MAX: u64 = 4 << 20;
 /// The map of a backup under a new name, without addresses and moves.
 pub(crate) fn new_cluster(old: &Map) -> Map {
     let mut map = Map {
-        cluster: emberkeep_client::peer::nonce(),
+        cluster: emberkeep_client::internal::peer::nonce(),
         epoch: old.epoch + 1,
         moves: [].into(),
         ..old.clone()
@@ -80,7 +78,7 @@ impl Topology {
     ///
     /// # Errors
     /// The errors of a write.
-    pub fn become_restored(&self, placement: Placement) -> Result<()> {
+    pub(crate) fn become_restored(&self, placement: Placement) -> Result<()> {
         let ((), _synced_by_close) = self.config.change_document(|document| {
             (document.placement, document.is_fenced, document.takes_over) = (Some(placement), false, false);
             Ok(())

@@ -5,12 +5,12 @@
 
 use std::path::Path;
 
-use emberkeep_client::Address;
-use emberkeep_storage::vfs::Vfs;
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::vfs::Vfs;
 use serde::{Deserialize, Serialize};
 
 use super::{Decision, REPLICAS_MAX, Topology, is_same, load, save};
-use crate::node::error::Result;
+use crate::error::Result;
 
 /// The nodes that a read replica asks before a promotion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

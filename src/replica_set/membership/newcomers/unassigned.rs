@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use super::{answers, argument, removal, report};
 use crate::{

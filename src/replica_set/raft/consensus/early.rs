@@ -21,7 +21,7 @@ use crate::replica_set::{
 
 impl Consensus {
     /// Notes that no process answers as this member any more.
-    pub fn note_gone(&self, id: u64) {
+    pub(crate) fn note_gone(&self, id: u64) {
         let vote = self.vote();
         if vote.committed && vote.leader_id.voted_for == id {
             self.heard.lock().gone = Some(vote);

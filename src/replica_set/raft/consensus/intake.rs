@@ -22,7 +22,7 @@ const WAITS: &str = "this member waits for its disk";
 
 impl Consensus {
     /// Answers a message of another member. `time` is the time sent with it. The caller has checked that the sender is a peer.
-    pub async fn answer(&self, request: Bytes, time: Option<u64>) -> Vec<u8> {
+    pub(crate) async fn answer(&self, request: Bytes, time: Option<u64>) -> Vec<u8> {
         let answer = match Request::decode(request) {
             Ok(Request::Append(request)) if !request.entries.is_empty() => {
                 self.take_entries(request, time).await
@@ -44,12 +44,12 @@ impl Consensus {
     }
 
     /// Notes that entries are arriving.
-    pub fn note_entries(&self) {
+    pub(crate) fn note_entries(&self) {
         self.heard.lock().entries_at = Some(Instant::now());
     }
 
     /// The time since this member last received or stored entries.
-    pub fn idle(&self) -> Duration {
+    pub(crate) fn idle(&self) -> Duration {
         match self.disk().is_busy {
             true => Duration::ZERO,
             false => self.heard.lock().entries_at.unwrap_or(self.started).elapsed(),

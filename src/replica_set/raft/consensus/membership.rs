@@ -32,7 +32,7 @@ use crate::{
 
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// The member has answered a recent heartbeat.
     pub answers: bool,
     /// The last entry on its disk.
@@ -49,7 +49,7 @@ impl Progress {
 
 /// Whether a member should vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suffrage {
+pub(crate) enum Suffrage {
     /// The set has never had a zone policy, so all members vote.
     Universal,
     Voter,
@@ -81,7 +81,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead yet.
-    pub async fn invite(&self, others: BTreeMap<u64, Member>) -> io::Result<()> {
+    pub(crate) async fn invite(&self, others: BTreeMap<u64, Member>) -> io::Result<()> {
         let is_invited = {
             let metrics = self.raft.metrics();
             let now = metrics.borrow_watched();
@@ -112,7 +112,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead any more.
-    pub async fn settle_voters(&self, held: &BTreeSet<u64>) -> io::Result<()> {
+    pub(crate) async fn settle_voters(&self, held: &BTreeSet<u64>) -> io::Result<()> {
         if !self.raft.is_leader() {
             return Ok(());
         }
@@ -166,7 +166,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead.
-    pub async fn add_learner(&self, id: u64, member: Member) -> io::Result<()> {
+    pub(crate) async fn add_learner(&self, id: u64, member: Member) -> io::Result<()> {
         if self.members().contains_key(&id) {
             return Ok(());
         }
@@ -182,7 +182,7 @@ impl Consensus {
     ///
     /// # Errors
     /// As [`remove`](Self::remove).
-    pub async fn promote(
+    pub(crate) async fn promote(
         &self,
         id: u64,
         replaces: &BTreeSet<u64>,
@@ -265,7 +265,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead.
-    pub async fn demote(&self, id: u64) -> io::Result<()> {
+    pub(crate) async fn demote(&self, id: u64) -> io::Result<()> {
         self.demote_all(|| [id].into()).await
     }
 
@@ -280,7 +280,7 @@ impl Consensus {
     }
 
     /// Whether this member votes, and no change of the voters is under way.
-    pub fn is_settled_voter(&self) -> bool {
+    pub(crate) fn is_settled_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
         matches!(&now.committed_membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&now.id))
@@ -291,7 +291,7 @@ impl Consensus {
     /// # Errors
     /// If this member does not lead, or is to be removed itself: it has to hand over first. If too few others answer: without the
     /// removed member they would be no quorum. If fewer than `voters_min` would remain.
-    pub async fn remove(&self, id: u64, voters_min: usize) -> io::Result<bool> {
+    pub(crate) async fn remove(&self, id: u64, voters_min: usize) -> io::Result<bool> {
         let _turn = self.begin_change().await?;
         if !self.members().contains_key(&id) {
             return Ok(false);
@@ -311,14 +311,14 @@ impl Consensus {
     }
 
     /// The other members, by their ids.
-    pub fn others(&self) -> BTreeMap<u64, Member> {
+    pub(crate) fn others(&self) -> BTreeMap<u64, Member> {
         let mut members = self.members();
         members.remove(&self.id());
         members
     }
 
     /// All members, by their ids.
-    pub fn members(&self) -> BTreeMap<u64, Member> {
+    pub(crate) fn members(&self) -> BTreeMap<u64, Member> {
         let now = self.raft.metrics().borrow_watched().membership_config.clone();
         now.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
@@ -333,7 +333,7 @@ impl Consensus {
     }
 
     /// The members that vote. The others are remote, or still copy the data.
-    pub fn voters(&self) -> BTreeSet<u64> {
+    pub(crate) fn voters(&self) -> BTreeSet<u64> {
         self.raft.voter_ids().collect()
     }
 
@@ -341,7 +341,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead.
-    pub async fn readdress(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
+    pub(crate) async fn readdress(&self, members: BTreeMap<u64, Member>) -> io::Result<()> {
         let _turn = self.begin_change().await?;
         // One of them may have been removed meanwhile, and would come back.
         let known = self.members();
@@ -350,7 +350,7 @@ impl Consensus {
     }
 
     /// If this member leads: how far each other member has come, by its id.
-    pub fn progress(&self) -> BTreeMap<u64, Progress> {
+    pub(crate) fn progress(&self) -> BTreeMap<u64, Progress> {
         let now = self.raft.metrics().borrow_watched().clone();
         let others = now.replication.unwrap_or_default().into_iter().filter(|(id, _)| *id != now.id);
         let progress = |(id, matched): (u64, Option<LogId>)| {
@@ -362,13 +362,13 @@ impl Consensus {
     }
 
     /// The other voters that have not answered this leader for a while. `None` if this member does not lead.
-    pub fn silent(&self) -> Option<BTreeSet<u64>> {
+    pub(crate) fn silent(&self) -> Option<BTreeSet<u64>> {
         self.raft.metrics().borrow_watched().heartbeat.as_ref()?;
         Some(self.voters().into_iter().filter(|id| self.is_silent(*id)).collect())
     }
 
     /// Whether this member leads, and another one has not answered it for a while.
-    pub fn has_lost(&self, id: u64) -> bool {
+    pub(crate) fn has_lost(&self, id: u64) -> bool {
         let leads = self.raft.metrics().borrow_watched().heartbeat.is_some();
         leads && self.is_silent(id)
     }
@@ -402,7 +402,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member does not lead.
-    pub async fn commit_barrier(&self) -> io::Result<()> {
+    pub(crate) async fn commit_barrier(&self) -> io::Result<()> {
         let _turn = self.proposing.lock().await;
         self.raft.write_blank().await.map(drop).map_err(explain)
     }
@@ -446,6 +446,6 @@ fn explain(error: RaftError<Types, ClientWriteError<Types>>) -> io::Error {
 }
 
 /// The id of a member as text. JSON has no integers of this size.
-pub fn uid(id: u64) -> String {
+pub(crate) fn uid(id: u64) -> String {
     format!("{id:016x}")
 }

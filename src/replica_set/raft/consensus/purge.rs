@@ -25,7 +25,7 @@ impl Consensus {
     ///
     /// # Errors
     /// If this member has stopped.
-    pub async fn purge_if_large(&self) -> io::Result<()> {
+    pub(crate) async fn purge_if_large(&self) -> io::Result<()> {
         if self.log.bytes() <= KEPT_BYTES_MAX {
             return Ok(());
         }

@@ -44,7 +44,7 @@ impl Consensus {
     }
 
     /// Keeps the time of this follower from running ahead of its leader's. Never returns.
-    pub async fn follow_time(&self, leader: Option<&(u64, Member)>) {
+    pub(crate) async fn follow_time(&self, leader: Option<&(u64, Member)>) {
         let Some((id, leader)) = leader else { return std::future::pending().await };
         loop {
             match self.ask_time(*id, leader).await {
@@ -62,7 +62,7 @@ impl Consensus {
     /// time would expire everything.
     ///
     /// Leaves the time unagreed unless a quorum answers, or one member that has heard a primary.
-    pub async fn agree_on_time(&self) {
+    pub(crate) async fn agree_on_time(&self) {
         if self.data.time().is_agreed {
             return;
         }

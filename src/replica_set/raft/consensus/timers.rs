@@ -2,7 +2,7 @@
 
 use std::{future::ready, time::Duration};
 
-use emberkeep_storage::random::Random;
+use emberkeep_storage::internal::random::Random;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
     ServerState,
@@ -28,7 +28,7 @@ const DOUBLINGS_MAX: u32 = 2;
 
 /// How a member takes part in elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ballot {
+pub(crate) struct Ballot {
     /// The member neither votes nor campaigns.
     pub abstains: bool,
     /// The member once had the entries up to this one, so it supports no log that ends before it, not even its own.
@@ -39,14 +39,14 @@ pub struct Ballot {
 
 impl Ballot {
     /// Whether a log with this last entry can contain what the member had.
-    pub fn admits(self, last: Place) -> bool {
+    pub(crate) fn admits(self, last: Place) -> bool {
         last.term >= self.had.term && last.index >= self.had.index
     }
 }
 
 impl Consensus {
     /// Sets how this member takes part in elections.
-    pub fn set_ballot(&self, ballot: Ballot) {
+    pub(crate) fn set_ballot(&self, ballot: Ballot) {
         *self.ballot.lock() = ballot;
     }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{
+use emberkeep_storage::internal::{
     ledger::{Found, Ledger},
     sim::{disk::SimDisk, faults::Call},
     vfs::Vfs,

@@ -1,13 +1,15 @@
 //! openraft's own tests of a log and a state machine, on the ledger of the product. After every call its machine loses power.
-//! The tests of `emberkeep_storage::ledger` cover power cuts within a call.
+//! The tests of `emberkeep_storage::internal::ledger` cover power cuts within a call.
 
 use std::{path::Path, sync::Arc};
 
 use emberkeep_storage::{
     Result,
-    ledger::Ledger,
-    sim::{choice::Choice, disk::SimDisk},
-    vfs::Vfs,
+    internal::{
+        ledger::Ledger,
+        sim::{choice::Choice, disk::SimDisk},
+        vfs::Vfs,
+    },
 };
 use openraft::{
     RaftLogReader, StorageError,

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use emberkeep_storage::unconfirmed;
+use emberkeep_storage::internal::unconfirmed;
 use openraft::{EntryPayload, type_config::TypeConfigExt as _};
 
 use super::*;

@@ -135,7 +135,11 @@ impl Set {
             Resize => {
                 let max = Some(self.resize((old + 1) % size).ok_or("a follower does not change the limit")?);
                 let has_it = |set: &Set| {
-                    set.network.wires().running.values().all(|member| member.node.stats().max_bytes == max)
+                    set.network
+                        .wires()
+                        .running
+                        .values()
+                        .all(|member| member.node.storage().stats().max_bytes == max)
                 };
                 self.until(RESUME_MAX, "a member keeps its limit", has_it)?;
             }
@@ -175,7 +179,7 @@ impl Set {
                     let running = set.network.wires().running.clone();
                     running.values().all(|member| {
                         member.node.log().set_view().trouble.is_some()
-                            && member.node.health().status != Status::Ok
+                            && member.node.monitor().health().status != Status::Ok
                     })
                 };
                 self.until(TELL_MAX, "a member is healthy while nothing commits", tells)?;
@@ -227,7 +231,8 @@ impl Set {
     fn is_healthy(&self) -> bool {
         let running = self.network.wires().running.clone();
         running.values().all(|member| {
-            member.node.health().status == Status::Ok && member.node.readiness().refusal.is_none()
+            member.node.monitor().health().status == Status::Ok
+                && member.node.monitor().readiness().refusal.is_none()
         })
     }
 

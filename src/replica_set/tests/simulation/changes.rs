@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, thread, time::Duration};
 
 use emberkeep_lockstep::elapsed;
-use emberkeep_storage::{Write, sim::choice::Choice};
+use emberkeep_storage::{Write, internal::sim::choice::Choice};
 use tokio::task::JoinHandle;
 
 use super::{
@@ -13,7 +13,8 @@ use super::{
     on_settled_set, run_with, seeds,
 };
 use crate::{
-    node::{error::Result, operations::UNDO_AFTER, role},
+    error::Result,
+    node::{operations::UNDO_AFTER, role},
     replica_set::{driver::Start, membership::bootstrap::Hello},
 };
 

@@ -11,7 +11,8 @@ use std::{
 
 use emberkeep_lockstep::elapsed;
 use emberkeep_storage::{
-    AckBarrier, Condition, DeleteOutcome, Entry, Expiry, Role, Write, inner::random::Random,
+    AckBarrier, Condition, DeleteOutcome, Entry, Expiry, Write,
+    internal::{Role, random::Random},
 };
 use tokio::{
     task::JoinHandle,
@@ -40,12 +41,12 @@ const LONG_LIFE: Duration = Duration::from_secs(1000);
 /// since then is missing. Late messages add a little.
 const DRIFT: Duration = Duration::from_secs(20);
 /// Operations take most of the real time of a run. So clients work at full speed only for this long around each fault and election.
-pub const BURST: Duration = Duration::from_millis(20);
+pub(super) const BURST: Duration = Duration::from_millis(20);
 /// The longest pause between two operations of a client, during a burst and otherwise.
 const BURST_PAUSE_MICROS: u64 = 4000;
 const PAUSE_MICROS: u64 = 600_000;
 
-pub struct Clients {
+pub(super) struct Clients {
     pub network: Arc<Network>,
     clock: Clock,
     started: u64,
@@ -56,19 +57,19 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(network: Arc<Network>) -> Clients {
+    pub(super) fn new(network: Arc<Network>) -> Clients {
         let clock = Clock::start();
         let (calls, writes, are_done, tasks) = Default::default();
         Clients { network, clock, started: clock.now(), calls, writes, are_done, tasks }
     }
 
     /// Starts one client, which works until all are done.
-    pub fn spawn(self: &Arc<Self>, random: Random, writes: bool) {
+    pub(super) fn spawn(self: &Arc<Self>, random: Random, writes: bool) {
         self.tasks.lock().unwrap().push(self.network.courier.spawn(self.clone().work(random, writes)));
     }
 
     /// Waits until the last operation of each client has ended.
-    pub fn join(&self) {
+    pub(super) fn join(&self) {
         self.tasks.lock().unwrap().drain(..).for_each(|task| self.network.courier.block_on(task).unwrap());
     }
 
@@ -118,7 +119,7 @@ impl Clients {
             if write.is_multiple_of(3) {
                 member.node.log().wait_for_own_disk(barrier).await?;
             }
-            member.node.wait_for(barrier).await
+            member.node.log().wait_for(barrier).await
         };
         let outcome = match timeout(PATIENCE, committed).await {
             Ok(Ok(())) if member.is_alive() => {
@@ -161,11 +162,11 @@ impl Clients {
     async fn read_by_lease(&self, key: KeyId, member: &Running) -> bool {
         let (asked, node) = (self.clock.now(), &member.node);
         let read = async {
-            node.replication().leader_lease().is_running().then_some(())?;
+            node.log().replication().leader_lease().is_running().then_some(())?;
             if self.network.bug != Some(Bug::LeaseIgnored) {
                 node.log().wait_for_lease().await;
             }
-            (node.role() == Role::Primary).then_some(())?;
+            (node.log().role() == Role::Primary).then_some(())?;
             node.engine().get(key_of(key).as_str()).await.ok()
         };
         let Ok(Some(entry)) = timeout(PATIENCE, read).await else { return false };
@@ -193,7 +194,7 @@ impl Clients {
     }
 
     /// Reads each key once.
-    pub async fn read_all(&self) {
+    pub(super) async fn read_all(&self) {
         let keys: Vec<KeyId> = self.calls.lock().unwrap().keys().copied().collect();
         for key in keys {
             while !self.read_from_leader(key).await {
@@ -210,7 +211,7 @@ impl Clients {
     }
 
     /// Whether there is an order of all operations that explains each answer. Returns their number.
-    pub fn check(&self) -> Result<usize, String> {
+    pub(super) fn check(&self) -> Result<usize, String> {
         let calls = self.calls.lock().unwrap();
         for (key, calls) in &*calls {
             let mut model = Model::new(false, false);

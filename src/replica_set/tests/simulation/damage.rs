@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_storage::{Clock, Write, sim::choice::Choice};
+use emberkeep_storage::{Clock, Write, internal::sim::choice::Choice};
 
 use super::{
     SETTLE_MAX, Set,
@@ -16,10 +16,8 @@ use super::{
     on_settled_set, run_with, seeds,
 };
 use crate::{
-    node::{
-        error::{Code, Error},
-        role::{Decision, Formed, Membership},
-    },
+    error::{Code, Error},
+    node::role::{Decision, Formed, Membership},
     replica_set::healing::{DamagedMember, Healing},
 };
 

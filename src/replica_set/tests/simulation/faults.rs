@@ -2,8 +2,8 @@
 
 use std::{sync::atomic::Ordering, thread, time::Duration};
 
-use emberkeep_client::Address;
-use emberkeep_storage::sim::choice::Choice;
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::sim::choice::Choice;
 
 use super::{
     Bug, HOUR_MS, Set,

@@ -11,17 +11,20 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_lockstep::elapsed;
 use emberkeep_storage::{
-    Background, Clock, Components, DataSet, Fsync, Settings, UnixMillis,
-    ledger::Ledger,
-    sim::{
-        around::{Around, wrap},
-        choice::Choice,
-        disk::SimDisk,
+    Background, Clock, Components, Fsync, Settings, UnixMillis,
+    internal::{
+        DataSet,
+        ledger::Ledger,
+        sim::{
+            around::{Around, wrap},
+            choice::Choice,
+            disk::SimDisk,
+        },
+        vfs::File,
     },
-    vfs::File,
 };
 
 use super::{
@@ -30,7 +33,8 @@ use super::{
     zones::recovery,
 };
 use crate::{
-    node::{Node, Opening, error::Error, replication::Names},
+    error::Error,
+    node::{Node, Opening, replication::Names},
     replica_set::{
         driver::{Driver, Start},
         membership::{healing::open_checked, identity::is_memory_only},
@@ -42,11 +46,11 @@ use crate::{
 /// So short that logs and ledgers often begin a new segment.
 const SEGMENT_BYTES: u64 = 64 << 10;
 /// The memory limit of every member. The clients write far less.
-pub const LIMIT: u64 = 64 << 20;
-pub const DIR: &str = "/data";
+pub(super) const LIMIT: u64 = 64 << 20;
+pub(super) const DIR: &str = "/data";
 
 /// The parts of a member that outlive its process.
-pub struct Member {
+pub(super) struct Member {
     pub at: usize,
     pub start: Start,
     pub disk: SimDisk,
@@ -62,7 +66,7 @@ pub struct Member {
 }
 
 /// The process of a member.
-pub struct Running {
+pub(super) struct Running {
     pub node: Arc<Node>,
     pub driver: Driver,
     pub handlers: Arc<dyn Answer>,
@@ -71,32 +75,32 @@ pub struct Running {
 
 /// The state of a process.
 #[derive(Debug)]
-pub struct Life {
+pub(super) struct Life {
     pub is_alive: AtomicBool,
 }
 
 impl Running {
     /// An answer counts only if this is still true when it arrives: else the disk may lack the data behind it.
-    pub fn is_alive(&self) -> bool {
+    pub(super) fn is_alive(&self) -> bool {
         self.life.is_alive.load(Ordering::SeqCst)
     }
 }
 
 /// Why a process ends.
 #[derive(Debug)]
-pub enum Death {
+pub(super) enum Death {
     Killed,
     PowerCut(Choice),
 }
 
 impl Member {
-    pub fn new(at: usize, start: Start) -> Member {
+    pub(super) fn new(at: usize, start: Start) -> Member {
         let (disk, clock, sync_micros, is_stalled, old_votes) = Default::default();
         Member { at, start, mandate: None, disk, clock, sync_micros, is_stalled, old_votes }
     }
 
     /// Starts the process. `of`: the data set of the founder, for the others. `peers`: as `--peers`.
-    pub fn start(
+    pub(super) fn start(
         &mut self,
         of: Option<DataSet>,
         seed: u64,
@@ -116,13 +120,13 @@ impl Member {
         }));
         recovery::read_role(self)?;
         let node = Arc::new(self.open(of, seed, network).map_err(|e| e.to_string())?);
-        node.set_names(Names { http: self.start.me.http.clone(), resp: None });
+        node.log().set_names(Names { http: self.start.me.http.clone(), resp: None });
         if let Some(zone) = network.zones.get(self.at) {
-            node.greeting().set_zone(zone);
+            node.topology().greeting().set_zone(zone);
             recovery::settle(self, &node, network)?;
         }
         if network.allows_one {
-            node.replication().leader_lease().allow_one();
+            node.log().replication().leader_lease().allow_one();
         }
         let open = || {
             Ledger::open_with(node.storage().vfs(), Path::new(DIR), SEGMENT_BYTES, seed)
@@ -147,7 +151,7 @@ impl Member {
     }
 
     /// Opens the data, as a startup does.
-    pub fn open(&self, of: Option<DataSet>, seed: u64, network: &Network) -> Result<Node, Error> {
+    pub(super) fn open(&self, of: Option<DataSet>, seed: u64, network: &Network) -> Result<Node, Error> {
         let disk = Arc::new(self.disk.clone());
         let components = Components {
             vfs: if network.bug == Some(Bug::EarlyCallback) { wrap(disk, NoLedgerSync) } else { disk },
@@ -174,19 +178,19 @@ impl Member {
     }
 
     /// Leaves no room for another file.
-    pub fn fill_disk(&self) {
+    pub(super) fn fill_disk(&self) {
         self.disk.set_capacity(Some(self.disk.tree().iter().map(|(_, len)| len).sum()));
     }
 
     /// Ends a stall, and gives the disk room.
-    pub fn heal_disk(&self) {
+    pub(super) fn heal_disk(&self) {
         self.is_stalled.store(false, Ordering::Relaxed);
         self.disk.set_capacity(None);
     }
 
     /// Ends the process. Its threads continue for a moment, on a disk that is not read any more. Then they shut down cleanly,
     /// which must not fail.
-    pub fn end(
+    pub(super) fn end(
         &mut self,
         running: Arc<Running>,
         death: &Death,
@@ -205,6 +209,7 @@ impl Member {
             courier.block_on(running.driver.stop());
             running
                 .node
+                .storage()
                 .stats()
                 .halted
                 .map_or(Ok(()), |cause| Err(format!("a clean stop has failed: {cause}")))
@@ -219,7 +224,7 @@ impl Member {
 
 /// The virtual clocks, with a wall clock that is wrong by some milliseconds.
 #[derive(Debug, Default)]
-pub struct Wall(pub AtomicI64);
+pub(super) struct Wall(pub AtomicI64);
 
 impl Clock for Wall {
     fn wall(&self) -> UnixMillis {

@@ -7,8 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use emberkeep_client::Address;
-use emberkeep_storage::inner::random::Random;
+use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::random::Random;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::{
     runtime::Handle,
@@ -41,7 +41,7 @@ use crate::{
 /// The step of a slow transfer.
 const TICK: Duration = Duration::from_millis(10);
 
-pub struct Network {
+pub(super) struct Network {
     pub bug: Option<Bug>,
     /// All members have `--min-write-level one`.
     pub allows_one: bool,
@@ -54,7 +54,7 @@ pub struct Network {
     wires: Mutex<Wires>,
 }
 
-pub struct Wires {
+pub(super) struct Wires {
     random: Random,
     /// The members that run, by number.
     pub running: BTreeMap<usize, Arc<Running>>,
@@ -81,7 +81,7 @@ pub struct Wires {
 }
 
 impl Network {
-    pub fn new(random: Random, courier: Handle, bug: Option<Bug>) -> Network {
+    pub(super) fn new(random: Random, courier: Handle, bug: Option<Bug>) -> Network {
         let (running, cut, faulty, latency, bytes_per_tick, loses_entries, leaders, broken) =
             Default::default();
         let wires = Wires {
@@ -108,19 +108,23 @@ impl Network {
         }
     }
 
-    pub fn wires(&self) -> MutexGuard<'_, Wires> {
+    pub(super) fn wires(&self) -> MutexGuard<'_, Wires> {
         self.wires.lock().unwrap()
     }
 
     /// The members that believe that they lead.
-    pub fn leaders(&self) -> Vec<Arc<Running>> {
+    pub(super) fn leaders(&self) -> Vec<Arc<Running>> {
         let leads = |member: &&Arc<Running>| member.handlers.leads().is_some();
         self.wires().running.values().filter(leads).cloned().collect()
     }
 
     /// The member that listens at this address.
     fn at(&self, http: &str) -> Option<usize> {
-        self.wires().running.iter().find(|(_, member)| member.node.names().http == http).map(|(at, _)| *at)
+        self.wires()
+            .running
+            .iter()
+            .find(|(_, member)| member.node.log().names().http == http)
+            .map(|(at, _)| *at)
     }
 
     async fn travel(&self, from: usize, to: usize) -> Option<()> {
@@ -187,13 +191,13 @@ impl Network {
     }
 
     /// A recovery founds another Raft group, whose terms begin anew.
-    pub fn forget_terms(&self) {
+    pub(super) fn forget_terms(&self) {
         let mut wires = self.wires();
         (wires.leaders, wires.terms) = Default::default();
     }
 
     /// Checks that a restarted member remembers the terms that it has confirmed.
-    pub fn check_term(&self, id: u64, term: u64) -> Result<(), String> {
+    pub(super) fn check_term(&self, id: u64, term: u64) -> Result<(), String> {
         match self.wires().terms.get(&id) {
             Some(confirmed) if term < *confirmed => {
                 Err(Violation::TermWentBack.because(format!("id={id} confirmed={confirmed} now={term}")))
@@ -204,7 +208,7 @@ impl Network {
 }
 
 /// The connections of one member.
-pub struct Wire {
+pub(super) struct Wire {
     pub from: usize,
     pub life: Arc<Life>,
     pub network: Arc<Network>,
@@ -310,11 +314,11 @@ impl links::Network for Wire {
         let hello = async move {
             network.travel(from, to?).await?;
             let receiver = network.wires().running.get(&to?).cloned()?;
-            own.into_iter().for_each(|own| receiver.node.greeting().searchers().note(own));
+            own.into_iter().for_each(|own| receiver.node.topology().greeting().searchers().note(own));
             network.travel(to?, from).await?;
-            let (name, limits) = (to?.to_string(), Limits::of(receiver.node.settings()));
+            let (name, limits) = (to?.to_string(), Limits::of(receiver.node.storage().settings()));
             let sees = (network.wires().running.values())
-                .map(|member| (member.handlers.id(), member.node.names().http.parse().unwrap()))
+                .map(|member| (member.handlers.id(), member.node.log().names().http.parse().unwrap()))
                 .collect();
             Some(Hello { id: receiver.handlers.id(), name, limits, sees, ..Hello::default() })
         };
@@ -323,7 +327,7 @@ impl links::Network for Wire {
 }
 
 /// The id of a member with this number.
-pub fn id(number: usize) -> u64 {
+pub(super) fn id(number: usize) -> u64 {
     1 + number as u64
 }
 

@@ -7,7 +7,7 @@ const SEEDS_MAX: u64 = 50;
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub(super) enum Bug {
     /// A power cut takes the votes since the last start.
     VoteForgotten,
     /// Entries are acknowledged before they are synced.

@@ -7,20 +7,20 @@ use tracing::Level;
 use tracing_subscriber::{filter::Targets, fmt::format::Writer, prelude::*};
 
 /// The seeds from `EMBERKEEP_SEED` on. A test takes one in `share` of `EMBERKEEP_SET_SEEDS`.
-pub fn many(share: u64) -> Range<u64> {
+pub(super) fn many(share: u64) -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let first = number("EMBERKEEP_SEED").unwrap_or(1);
     first..first + number("EMBERKEEP_SET_SEEDS").unwrap_or(200).div_ceil(share)
 }
 
 /// As [`many`], for a test in which this number of consecutive seeds covers all cases.
-pub fn of_cases(share: u64, cases: u64) -> Range<u64> {
+pub(super) fn of_cases(share: u64, cases: u64) -> Range<u64> {
     let seeds = many(share);
     seeds.start..seeds.end.min(seeds.start + cases)
 }
 
 /// Prepares the body of a test. Each line of its log has the virtual time and the number of the member.
-pub fn simulation(body: impl FnOnce(u64) -> Result<String, String> + Send + 'static) -> Simulation {
+pub(super) fn simulation(body: impl FnOnce(u64) -> Result<String, String> + Send + 'static) -> Simulation {
     Simulation::of(|seed| {
         let prefix: fn(&mut Writer<'_>) -> std::fmt::Result = |line| {
             let member = label().map_or("-".to_owned(), |at| at.to_string());
@@ -37,7 +37,7 @@ pub fn simulation(body: impl FnOnce(u64) -> Result<String, String> + Send + 'sta
 }
 
 /// Runs the body with each seed, on all cores. Shows the log of the first failure, and the causes of all.
-pub fn check(seeds: Range<u64>, body: impl FnOnce(u64) -> Result<String, String> + Send + 'static) {
+pub(super) fn check(seeds: Range<u64>, body: impl FnOnce(u64) -> Result<String, String> + Send + 'static) {
     let (simulation, left, failures) = (simulation(body), Mutex::new(seeds.clone()), Mutex::new(Vec::new()));
     let work = || {
         for seed in std::iter::from_fn(|| left.lock().unwrap().next()) {

@@ -140,7 +140,7 @@ fn every_member_warns_of_a_wrong_clock_until_it_is_corrected() {
             }
             let end = elapsed() + SETTLE_MAX;
             for member in running.values() {
-                let health = || format!("{:?}", member.node.health());
+                let health = || format!("{:?}", member.node.monitor().health());
                 while health().contains("synchronise the system clocks") != (wrong_ms != 0) {
                     assert!(elapsed() < end, "wrong_ms={wrong_ms} {}", health());
                     thread::sleep(Duration::from_millis(50));

@@ -9,13 +9,9 @@ use super::{
     waiting::millis,
 };
 use crate::{
+    error::{Code, Error},
     name,
-    node::{
-        Role,
-        access::Right,
-        error::{Code, Error},
-        users::DEFAULT_USER,
-    },
+    node::{Role, access::Right, users::DEFAULT_USER},
     resp::{
         acl::log::{Refusal, kept},
         client::{About, Blocking},
@@ -33,19 +29,19 @@ use crate::{
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?";
 
 /// In a cluster a replica answers reads only after this.
-pub fn readonly(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn readonly(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     control.session.reads_replica = true;
     reply.ok();
     Ok(())
 }
 
-pub fn readwrite(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn readwrite(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     control.session.reads_replica = false;
     reply.ok();
     Ok(())
 }
 
-pub fn ping(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn ping(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() > 2 {
         return Err(Fail::arity("ping"));
     }
@@ -70,35 +66,37 @@ pub fn ping(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-pub fn echo(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn echo(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.bulk(&args[1]);
     Ok(())
 }
 
-pub fn quit(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn quit(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     control.session.closing = true;
     reply.ok();
     Ok(())
 }
 
-pub fn reset(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn reset(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     control.session.reset(control.shared);
     reply.set_proto(Proto::Two);
     reply.simple("RESET");
     Ok(())
 }
 
-pub fn unwatch(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn unwatch(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     control.session.watched = None;
     reply.ok();
     Ok(())
 }
 
 /// `AUTH password`, or `AUTH user password`. An API key is a password too.
-pub fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn auth(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let node = &control.shared.node;
     match args.len() {
-        2 if !node.access().awaits_users() && !node.requires_key() => return Err(Fail::text(NO_PASSWORD)),
+        2 if !node.access().awaits_users() && !node.access().requires_key() => {
+            return Err(Fail::text(NO_PASSWORD));
+        }
         2 => log_in(control, b"", &args[1])?,
         3 => log_in(control, &args[1], &args[2])?,
         _ => return Err(Fail::SYNTAX),
@@ -137,7 +135,7 @@ fn log_in(control: &mut Control<'_>, user: &[u8], password: &[u8]) -> Done {
     Ok(())
 }
 
-pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let proto = proto_of(args, reply.proto())?;
     let mut name = None;
     let mut words = Words::new(args, 2);
@@ -169,12 +167,12 @@ pub fn hello(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -
         Some(_) => "cluster",
         None => "standalone",
     };
-    write_hello(proto, control.session.client.id, (mode, node.role()), node.topology().zone(), reply);
+    write_hello(proto, control.session.client.id, (mode, node.log().role()), node.topology().zone(), reply);
     Ok(())
 }
 
 /// The version of the protocol that a `HELLO` selects.
-pub fn proto_of(args: Args<'_>, current: Proto) -> Result<Proto, Fail> {
+pub(crate) fn proto_of(args: Args<'_>, current: Proto) -> Result<Proto, Fail> {
     let Some(version) = args.get(1) else { return Ok(current) };
     match number::integer(version) {
         Some(2) => Ok(Proto::Two),
@@ -185,7 +183,7 @@ pub fn proto_of(args: Args<'_>, current: Proto) -> Result<Proto, Fail> {
 }
 
 /// Writes the reply to `HELLO`. `id` is that of the client.
-pub fn write_hello(
+pub(crate) fn write_hello(
     proto: Proto,
     id: u64,
     (mode, role): (&str, Role),
@@ -219,7 +217,7 @@ pub fn write_hello(
 const NAME_LEN_MAX: usize = 1024;
 
 /// Checks a name for the list of clients.
-pub fn checked_name(name: &[u8]) -> Result<String, Fail> {
+pub(crate) fn checked_name(name: &[u8]) -> Result<String, Fail> {
     if name.len() > NAME_LEN_MAX {
         return Err(Fail::Text(
             format!("ERR the name is too long, len={} max={NAME_LEN_MAX}", name.len()).into(),
@@ -231,7 +229,7 @@ pub fn checked_name(name: &[u8]) -> Result<String, Fail> {
         .ok_or(Fail::text("ERR Client names cannot contain spaces, newlines or special characters."))
 }
 
-pub fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn client(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let own = control.session.client.clone();
     control.session.show("client");
     match (&args[1], args.len()) {
@@ -321,7 +319,7 @@ fn on_or_off(word: &[u8]) -> Result<bool, Fail> {
     }
 }
 
-pub fn set_info(about: &mut About, field: &[u8], value: &[u8]) -> Done {
+pub(crate) fn set_info(about: &mut About, field: &[u8], value: &[u8]) -> Done {
     let plain = |what: &str| {
         checked_name(value).map_err(|_| {
             let what = format!(
@@ -355,14 +353,14 @@ fn replies(control: &mut Control<'_>, word: &[u8], reply: &mut Reply<'_>) -> Don
 }
 
 /// The error for other commands of a subscribed client, which names those that it may use.
-pub fn only_listens(name: &str) -> Fail {
+pub(crate) fn only_listens(name: &str) -> Fail {
     let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
     let text = format!("ERR Can't execute '{name}': only {allowed} are allowed in this context");
     Fail::Text(text.into())
 }
 
 /// The reply to an HTTP request on this port.
-pub fn wrong_door() -> String {
+pub(crate) fn wrong_door() -> String {
     format!(
         "-ERR this is the port of {} for the Redis protocol; HTTP has a port of its own, see the start-up block\r\n",
         name::PRODUCT

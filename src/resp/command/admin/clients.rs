@@ -44,7 +44,7 @@ fn kind_of(word: &[u8]) -> Result<&'static str, Fail> {
     kind.ok_or_else(|| Fail::Text(format!("ERR Unknown client type '{}'", word.escape_ascii()).into()))
 }
 
-pub fn list(control: &Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn list(control: &Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut filter = Filter::default();
     match args.get(2) {
         None => {}
@@ -61,7 +61,7 @@ pub fn list(control: &Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     Ok(())
 }
 
-pub fn kill(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn kill(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() == 3 {
         if kill_all(control, &Filter { address: args.get(2), ..Filter::default() }) == 0 {
             return Err(Fail::text("ERR No such client"));

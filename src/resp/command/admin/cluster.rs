@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, net::IpAddr, sync::Arc};
 
-use emberkeep_client::{Address, SLOTS, slot_of};
+use emberkeep_client::internal::{Address, SLOTS, slot_of};
 
 use super::link::COPYING;
 use crate::{
@@ -23,12 +23,16 @@ use crate::{
 };
 
 /// The cluster as clients see it; `None` if there is none.
-pub fn seen(shared: &Shared) -> Option<Arc<Placement>> {
+pub(crate) fn seen(shared: &Shared) -> Option<Arc<Placement>> {
     // Its address is still among the seeds of clients, which would take its map.
     if shared.node.topology().is_superseded() {
         return None;
     }
-    shared.node.placement().or_else(|| shared.settings.redis_cluster.then(|| Arc::new(of_one_set(shared))))
+    shared
+        .node
+        .topology()
+        .placement()
+        .or_else(|| shared.settings.redis_cluster.then(|| Arc::new(of_one_set(shared))))
 }
 
 fn of_one_set(shared: &Shared) -> Placement {
@@ -42,21 +46,21 @@ fn of_one_set(shared: &Shared) -> Placement {
 
 /// The members of this node's set. The primary is first, and during an election the last one.
 fn own_nodes(shared: &Shared) -> Vec<Advertised> {
-    let set = shared.node.replica_set();
+    let set = shared.node.log().replica_set();
     ReplicaSet { primary: set.last_primary, ..set }.nodes().into_iter().cloned().collect()
 }
 
 /// The Redis port of a node that is in no replica set.
 fn advertised_port(shared: &Shared) -> Address {
     let bound = Address::new(shared.address.ip().to_string(), shared.address.port());
-    let named = shared.node.names().resp.as_ref().filter(|_| !shared.node.topology().is_detached());
+    let named = shared.node.log().names().resp.as_ref().filter(|_| !shared.node.topology().is_detached());
     named.and_then(|name| Address::named(name, bound.host()).ok()).unwrap_or(bound)
 }
 
 /// The Redis ports that clients should not use: those of members that the primary reports as silent, broken or copying, of a primary that
 /// cannot commit, and of nodes of other sets that do not answer.
 fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
-    let (set, view) = (shared.node.replica_set(), shared.node.log().set_view());
+    let (set, view) = (shared.node.log().replica_set(), shared.node.log().set_view());
     let is_out = view.trouble.as_ref().is_some_and(|trouble| trouble.cause == Cause::Outage);
     let is_failed = |id: &u64| set.is_down(*id, &view) || is_out && set.last_primary == Some(*id);
     let own = set.members.iter().filter(|(id, _)| is_failed(id)).map(|(_, node)| node);
@@ -72,14 +76,14 @@ fn failed_ports(shared: &Shared, placement: &Placement) -> Vec<Address> {
 }
 
 /// The subcommands that describe the map. `local`: the address that the client has connected to.
-pub fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let placement = seen(shared).ok_or(Fail::text("ERR This instance has cluster support disabled"))?;
     let (mut placement, members) = (Arc::unwrap_or_clone(placement), own_nodes(shared));
     // It would present itself as the primary of all slots.
     if members.is_empty()
-        && shared.node.is_member()
-        && shared.node.is_incomplete()
-        && shared.node.placement().is_none()
+        && shared.node.log().is_member()
+        && shared.node.log().is_incomplete()
+        && shared.node.topology().placement().is_none()
     {
         return Err(COPYING);
     }
@@ -130,8 +134,13 @@ pub fn describe(shared: &Shared, local: IpAddr, args: Args<'_>, reply: &mut Repl
                 .trouble
                 .as_ref()
                 .is_some_and(|trouble| trouble.cause == Cause::Outage);
-            let down: Vec<u16> =
-                shared.node.silent_sets().into_iter().chain(is_out.then_some(placement.own)).collect();
+            let down: Vec<u16> = shared
+                .node
+                .topology()
+                .silent_sets()
+                .into_iter()
+                .chain(is_out.then_some(placement.own))
+                .collect();
             reply.verbatim(&info(&placement, &down));
         }
         (w, 2) if is(w, "MYID") => reply.bulk(id_of(&own_port(shared, &placement)).as_bytes()),
@@ -166,7 +175,7 @@ fn id_of(address: &Address) -> String {
 /// The address of the Redis port of this node in the map.
 fn own_port(shared: &Shared, placement: &Placement) -> Address {
     // On several machines all nodes may have the same port.
-    let members = shared.node.replica_set();
+    let members = shared.node.log().replica_set();
     if let Some(own) = members.members.get(&members.own).and_then(|own| own.resp.clone()) {
         return own;
     }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::numbers::{NUMBERS, Number};
 use crate::{
-    config::units::show_span,
+    databases::DATABASES,
+    glob,
     node::{
-        DATABASES, Fsync, Node,
+        Fsync, Node,
         access::Pass,
-        glob,
         key_rules::STORED_APART,
         users::{DEFAULT_USER, Users, hex_hash},
     },
@@ -21,11 +21,11 @@ use crate::{
             request::{Args, is},
         },
     },
-    settings::{ROWS, live::Change, redis::save_rule},
+    settings::{ROWS, live::Change, redis::save_rule, units::show_span},
 };
 
 /// `CONFIG` and its subcommands.
-pub async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) async fn config(shared: &Shared, pass: &Pass, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
         (w, 3..) if is(w, "GET") => get(shared, args, reply),
         (w, 4..) if is(w, "SET") && args.len().is_multiple_of(2) => {
@@ -119,7 +119,7 @@ fn get(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) {
 
 /// Every parameter with its current value.
 fn all(shared: &Shared) -> Vec<(&'static str, String)> {
-    let settings = shared.node.settings();
+    let settings = shared.node.storage().settings();
     let users = &shared.config.users;
     let mut all = vec![
         ("acl-pubsub-default", if users.has_channels { "allchannels" } else { "resetchannels" }.to_owned()),
@@ -128,14 +128,14 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("appendonly", if settings.fsync == Fsync::Off { "no" } else { "yes" }.to_owned()),
         ("bind", shared.address.ip().to_string()),
         ("databases", DATABASES.to_string()),
-        ("dir", shared.node.data_dir().display().to_string()),
+        ("dir", shared.node.storage().data_dir().display().to_string()),
         ("fsync-interval", show_span(shared.node.fsync_interval().unwrap_or_default())),
         ("io-threads", shared.settings.threads.to_string()),
         ("loglevel", log_level().to_owned()),
         ("max-key-size", shared.node.engine().max_key_bytes().to_string()),
         ("max-value-size", shared.node.value_len_max().to_string()),
         ("maxclients", shared.settings.connections_max.to_string()),
-        ("maxmemory", shared.node.stats().max_bytes.unwrap_or(0).to_string()),
+        ("maxmemory", shared.node.storage().stats().max_bytes.unwrap_or(0).to_string()),
         // The exact name: tools write back what they have read, and `allkeys-*` would make queues evictable.
         ("maxmemory-policy", shared.node.storage().policy().name().to_owned()),
         ("never-evict", shared.node.live().key_rules().never_evict_list()),
@@ -143,7 +143,7 @@ fn all(shared: &Shared) -> Vec<(&'static str, String)> {
         ("port", shared.address.port().to_string()),
         ("protected-mode", if shared.node.access().protected_mode() { "yes" } else { "no" }.to_owned()),
         ("proto-max-bulk-len", shared.node.value_len_max().to_string()),
-        ("rate-limit", shared.node.rate_limit().unwrap_or(0).to_string()),
+        ("rate-limit", shared.node.access().rate_limit().unwrap_or(0).to_string()),
         ("replica-read-only", "yes".to_owned()),
         ("save", save_rule(&shared.node)),
         (
@@ -234,8 +234,8 @@ fn is_path(parameter: &[u8]) -> bool {
 }
 
 /// The strongest `appendfsync` mode of Redis whose promise this node keeps.
-pub fn append_fsync(node: &Node) -> &'static str {
-    match node.settings().fsync {
+pub(crate) fn append_fsync(node: &Node) -> &'static str {
+    match node.storage().settings().fsync {
         Fsync::Always => "always",
         Fsync::Interval if node.fsync_interval() <= Some(Duration::from_secs(1)) => "everysec",
         Fsync::Interval | Fsync::Never | Fsync::Off => "no",

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-pub fn import<'a>(
+pub(crate) fn import<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,

@@ -11,8 +11,9 @@ use super::{
     link::{LinkReport, is_loading, redis_address},
 };
 use crate::{
+    databases::DATABASES,
     metrics, name,
-    node::{DATABASES, Fsync, Role, policy_name, replication::show_id},
+    node::{Fsync, Role, policy_name, replication::show_id},
     resp::{client::Client, sentinel_port, shared::Shared, wire::request::Args},
     system,
 };
@@ -42,12 +43,12 @@ const LATENCIES: Section = ("Latencystats", latency_stats);
 const METRICS: Section = ("Metrics", |shared, out| out.push_str(&metrics::info(&shared.node)));
 
 /// The sections that a command names, in lower case.
-pub fn sections(args: Args<'_>) -> Vec<String> {
+pub(crate) fn sections(args: Args<'_>) -> Vec<String> {
     args.from(1).iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect()
 }
 
 /// The sections named in `asked`, in lower case. The default sections if it is empty.
-pub fn text(shared: &Shared, asked: &[String]) -> String {
+pub(crate) fn text(shared: &Shared, asked: &[String]) -> String {
     let has = |words: &[&str]| asked.iter().any(|word| words.contains(&&**word));
     let (all, usual) = (has(&["all", "everything"]), asked.is_empty() || has(&["default"]));
     let sections: Vec<_> = match shared.is_sentinel {
@@ -107,7 +108,7 @@ fn error_stats(shared: &Shared, out: &mut String) {
 
 /// The time of the last snapshot in seconds since 1970. Without a snapshot the time of the start, since when every write is in
 /// the log. For a server that writes a dump file, only that file counts.
-pub fn last_save(shared: &Shared) -> u64 {
+pub(crate) fn last_save(shared: &Shared) -> u64 {
     let snapshot = || shared.node.storage().reported_stats().last_checkpoint_at.map(|at| at.0 / 1000);
     shared.dump_saves().map_or_else(snapshot, |saves| saves.ended_at).unwrap_or(shared.started_at)
 }
@@ -122,7 +123,7 @@ fn server(shared: &Shared, out: &mut String) {
     line(out, "server_name", name::PRODUCT);
     line(out, "emberkeep_version", name::VERSION);
     // A superseded node hides its map, but an export must know that a transaction still takes only one slot.
-    let mode = match shared.node.placement().or_else(|| seen(shared)) {
+    let mode = match shared.node.topology().placement().or_else(|| seen(shared)) {
         _ if shared.is_sentinel => "sentinel",
         Some(_) => "cluster",
         None => "standalone",
@@ -134,8 +135,8 @@ fn server(shared: &Shared, out: &mut String) {
     line(out, "io_threads_active", u8::from(shared.settings.threads > 1));
     line(out, "run_id", shared.run_id());
     line(out, "tcp_port", shared.address.port());
-    line(out, "emberkeep_http", &shared.node.names().http);
-    line(out, "server_time_usec", shared.node.now().0 * 1000);
+    line(out, "emberkeep_http", &shared.node.log().names().http);
+    line(out, "server_time_usec", shared.node.storage().now().0 * 1000);
     line(out, "uptime_in_seconds", uptime);
     line(out, "uptime_in_days", uptime / 86_400);
     line(out, "availability_zone", shared.node.topology().zone().map_or("", String::as_str));
@@ -162,7 +163,7 @@ fn clients(shared: &Shared, out: &mut String) {
 }
 
 fn memory(shared: &Shared, out: &mut String) {
-    let stats = shared.node.stats();
+    let stats = shared.node.storage().stats();
     line(out, "used_memory", stats.bytes);
     line(out, "used_memory_human", format_args!("{:.2}M", stats.bytes as f64 / f64::from(1 << 20)));
     let (resident, peak) =
@@ -181,7 +182,7 @@ fn memory(shared: &Shared, out: &mut String) {
     line(out, "used_memory_scripts_eval", script_bytes);
     line(out, "maxmemory", stats.max_bytes.unwrap_or(0));
     line(out, "maxmemory_policy", shared.node.storage().policy().redis_name());
-    line(out, "emberkeep_eviction_policy", policy_name(shared.node.eviction()));
+    line(out, "emberkeep_eviction_policy", policy_name(shared.node.storage().eviction()));
     line(out, "emberkeep_eviction_scope", shared.node.storage().policy().scope_name());
     for (name, value) in shared.node.storage().tier_figures().into_iter().flatten() {
         line(out, &format!("emberkeep_tier_{name}"), value);
@@ -189,7 +190,7 @@ fn memory(shared: &Shared, out: &mut String) {
 }
 
 fn persistence(shared: &Shared, out: &mut String) {
-    let (stats, fsync) = (shared.node.storage().reported_stats(), shared.node.settings().fsync);
+    let (stats, fsync) = (shared.node.storage().reported_stats(), shared.node.storage().settings().fsync);
     let logs = fsync != Fsync::Off;
     // A snapshot replaces the log, so `BGSAVE` and `BGREWRITEAOF` both start one.
     let saves = u8::from(shared.node.is_snapshot_running());
@@ -248,12 +249,16 @@ fn stats(shared: &Shared, out: &mut String) {
 
 /// Exporters subtract offsets, so the offset of a replica is lower by the number of frames that it lacks.
 fn replication(shared: &Shared, out: &mut String) {
-    let (node, appended) = (&shared.node, shared.node.stats().appended.0);
-    let (role, replicas) = (node.role(), node.log().answering_replicas());
+    let (node, appended) = (&shared.node, shared.node.storage().stats().appended.0);
+    let (role, replicas) = (node.log().role(), node.log().answering_replicas());
     line(out, "role", if role == Role::Primary { "master" } else { "slave" });
     if role == Role::Replica {
         out.push_str(&LinkReport::of(node).info());
-        line(out, "emberkeep_staleness_ms", node.staleness().map_or(0, |staleness| staleness.as_millis()));
+        line(
+            out,
+            "emberkeep_staleness_ms",
+            node.log().staleness().map_or(0, |staleness| staleness.as_millis()),
+        );
     }
     line(out, "connected_slaves", replicas.len());
     for (number, replica) in replicas.iter().enumerate() {
@@ -284,8 +289,8 @@ fn cpu(_: &Shared, out: &mut String) {
 fn cluster(shared: &Shared, out: &mut String) {
     line(out, "cluster_enabled", u8::from(seen(shared).is_some()));
     // For tools that scan: these slots are served here, each since the change that brought it.
-    if let Some(placement) = shared.node.placement() {
-        let serves = (shared.node.role() == Role::Primary || shared.node.topology().is_detached())
+    if let Some(placement) = shared.node.topology().placement() {
+        let serves = (shared.node.log().role() == Role::Primary || shared.node.topology().is_detached())
             && !shared.node.topology().is_fenced();
         let served = if serves && !placement.is_awaited() {
             shared.node.config().served_since()

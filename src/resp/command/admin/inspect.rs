@@ -15,7 +15,7 @@ use crate::{
     system,
 };
 
-pub fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     match (&args[1], args.len()) {
         (w, 3..) if is(w, "USAGE") => {
             check_samples(args)?;
@@ -39,8 +39,11 @@ pub fn memory(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
 
 /// The fields of redis-server that have a counterpart here.
 fn stats(shared: &Shared, reply: &mut Reply<'_>) {
-    let (stats, unread, scripts) =
-        (shared.node.stats(), shared.node.traffic().unread.bytes() as u64, shared.scripts.size().1 as u64);
+    let (stats, unread, scripts) = (
+        shared.node.storage().stats(),
+        shared.node.traffic().unread.bytes() as u64,
+        shared.scripts.size().1 as u64,
+    );
     let dataset = stats.bytes.saturating_sub(stats.tombstone_bytes);
     let overhead = stats.tombstone_bytes + stats.log_buffer_bytes + unread + scripts;
     let fields = [
@@ -72,7 +75,7 @@ fn check_samples(args: Args<'_>) -> Done {
     }
 }
 
-pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let word = &args[1];
     if args.len() == 3 && is(word, "MEDIATYPE") {
         let string = keys.entry(&args[2]).filter(|entry| entry.data_type().is_none());
@@ -86,7 +89,7 @@ pub fn object(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
         reply.nil();
         return Ok(());
     };
-    let counts_uses = matches!(keys.shared.node.eviction(), Eviction::S3Fifo | Eviction::Lfu);
+    let counts_uses = matches!(keys.shared.node.storage().eviction(), Eviction::S3Fifo | Eviction::Lfu);
     match word {
         w if is(w, "REFCOUNT") => reply.int(1),
         w if is(w, "ENCODING") => {

@@ -11,7 +11,7 @@ use crate::resp::{
     },
 };
 
-pub fn latency(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn latency(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let latency = &control.shared.latency;
     match (&args[1], args.len()) {
         (w, 2) if is(w, "LATEST") => latest(latency, reply),

@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use crate::{
+    error::Code,
     node::{
         Node,
-        error::Code,
         replication::{Advertised, Link},
     },
     resp::{fail::Fail, wire::reply::Reply},
 };
 
-pub const COPYING: Fail = Fail::text("LOADING this node still copies the data of its replica set");
+pub(crate) const COPYING: Fail = Fail::text("LOADING this node still copies the data of its replica set");
 
 /// The default is the link of a replica that has never known a primary.
 #[derive(Debug, Default)]
-pub struct LinkReport {
+pub(crate) struct LinkReport {
     /// The primary, or the last one.
     primary: Option<Advertised>,
     state: State,
@@ -35,9 +35,9 @@ enum State {
 }
 
 impl LinkReport {
-    pub fn of(node: &Node) -> LinkReport {
-        let stats = node.stats();
-        let (primary, state, heard_at) = match node.upstream() {
+    pub(crate) fn of(node: &Node) -> LinkReport {
+        let stats = node.storage().stats();
+        let (primary, state, heard_at) = match node.log().upstream() {
             Some(upstream) => {
                 let state = match upstream.link {
                     _ if stats.halted.is_some() => State::Down,
@@ -48,16 +48,16 @@ impl LinkReport {
                 (Some(Advertised { http: upstream.primary, resp: upstream.resp }), state, upstream.heard_at)
             }
             None => {
-                let mut set = node.replica_set();
+                let mut set = node.log().replica_set();
                 let last =
                     set.last_primary.filter(|id| *id != set.own).and_then(|id| set.members.remove(&id));
-                (last, State::Down, node.replication().had_primary_at())
+                (last, State::Down, node.log().replication().had_primary_at())
             }
         };
         LinkReport {
             primary,
             state,
-            silence: heard_at.map(|at| node.uptime_since(at)),
+            silence: heard_at.map(|at| node.storage().uptime_since(at)),
             offset: stats.appended.0,
         }
     }
@@ -68,7 +68,7 @@ impl LinkReport {
     }
 
     /// The lines of `INFO replication`.
-    pub fn info(&self) -> String {
+    pub(crate) fn info(&self) -> String {
         let ((host, port), offset) = (self.address(), self.offset);
         let silence = self.silence.map_or(-1, |silence| silence.as_secs() as i64);
         let (status, down_since) = match self.state {
@@ -85,7 +85,7 @@ impl LinkReport {
     }
 
     /// Writes the reply to `ROLE`.
-    pub fn write_role(&self, reply: &mut Reply<'_>) {
+    pub(crate) fn write_role(&self, reply: &mut Reply<'_>) {
         let (host, port) = self.address();
         reply.array(5);
         reply.bulk(b"slave");
@@ -101,21 +101,21 @@ impl LinkReport {
 }
 
 /// Whether reads get `-LOADING` until more data has arrived.
-pub fn is_loading(node: &Node) -> bool {
+pub(crate) fn is_loading(node: &Node) -> bool {
     node.log().awaits_data() || node.count(0).is_err_and(|error| error.code() == Code::Recovering)
 }
 
 /// Whether this member lacks the users of its set, and can expect them from its primary.
-pub fn expects_users(node: &Node) -> bool {
+pub(crate) fn expects_users(node: &Node) -> bool {
     // A new member knows no primary between two attempts to copy. It learns the members when one succeeds.
-    let is_new = || node.is_member() && node.replica_set().members.is_empty();
+    let is_new = || node.log().is_member() && node.log().replica_set().members.is_empty();
     node.access().awaits_users()
-        && (node.upstream().is_some() || is_new())
+        && (node.log().upstream().is_some() || is_new())
         && node.engine().halt_cause().is_none()
 }
 
 /// The Redis port of a node; port 0 if it has none.
-pub fn redis_address(at: &Advertised) -> (String, u16) {
+pub(crate) fn redis_address(at: &Advertised) -> (String, u16) {
     let port = at.resp.as_ref().map_or(0, Address::port);
     (at.resp.as_ref().unwrap_or(&at.http).host().to_owned(), port)
 }

@@ -1,19 +1,19 @@
 //! Commands on connections and on the server itself.
 
-pub mod client;
+pub(crate) mod client;
 mod clients;
-pub mod cluster;
-pub mod config;
-pub mod import_mode;
-pub mod info;
-pub mod inspect;
-pub mod latency;
-pub mod link;
-pub mod numbers;
-pub mod saving;
-pub mod sentinel;
-pub mod server;
-pub mod slot_keys;
-pub mod sync;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod import_mode;
+pub(crate) mod info;
+pub(crate) mod inspect;
+pub(crate) mod latency;
+pub(crate) mod link;
+pub(crate) mod numbers;
+pub(crate) mod saving;
+pub(crate) mod sentinel;
+pub(crate) mod server;
+pub(crate) mod slot_keys;
+pub(crate) mod sync;
 mod tracking;
-pub mod waiting;
+pub(crate) mod waiting;

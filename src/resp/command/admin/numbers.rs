@@ -30,7 +30,7 @@ macro_rules! atomic {
     };
 }
 
-pub static NUMBERS: &[Number] = &[
+pub(crate) static NUMBERS: &[Number] = &[
     atomic!(["acllog-max-len"], LOG_LEN, shared => shared.acl_log.len_max),
     atomic!(["timeout"], 0..=i32::MAX as i64, shared => shared.idle_seconds),
     atomic!(["slowlog-log-slower-than", "commandlog-execution-slower-than"], i64::MIN..=i64::MAX, shared => shared.node.traffic().slow_log.from_micros),
@@ -57,11 +57,11 @@ pub static NUMBERS: &[Number] = &[
 ];
 
 impl Number {
-    pub fn named(word: &[u8]) -> Option<&'static Number> {
+    pub(crate) fn named(word: &[u8]) -> Option<&'static Number> {
         NUMBERS.iter().find(|number| number.names.iter().any(|name| is(word, name)))
     }
 
-    pub fn parse(&self, text: &[u8]) -> Result<i64, String> {
+    pub(crate) fn parse(&self, text: &[u8]) -> Result<i64, String> {
         match number::integer(text).ok_or("argument couldn't be parsed into an integer")? {
             value if self.range.contains(&value) => Ok(value),
             _ => Err(format!(

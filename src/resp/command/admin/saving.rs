@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::waiting::Waiting;
 use crate::{
-    node::error::{Code, Result},
+    error::{Code, Result},
     resp::{
         fail::{Done, Fail},
         session::Session,
@@ -21,7 +21,7 @@ const OLD_AOF: Fail = Fail::text(
     "ERR the append-only file of Redis is never written, so a copy of it is no backup: move it away, and copy the dump file after BGSAVE",
 );
 
-pub fn save<'a>(
+pub(crate) fn save<'a>(
     shared: &'a Arc<Shared>,
     _: &'a mut Session,
     _: Args<'a>,
@@ -40,7 +40,7 @@ pub fn save<'a>(
     })
 }
 
-pub fn bgsave<'a>(
+pub(crate) fn bgsave<'a>(
     shared: &'a Arc<Shared>,
     _: &'a mut Session,
     args: Args<'a>,
@@ -60,7 +60,7 @@ pub fn bgsave<'a>(
 }
 
 /// A snapshot replaces the log.
-pub fn bgrewriteaof<'a>(
+pub(crate) fn bgrewriteaof<'a>(
     shared: &'a Arc<Shared>,
     _: &'a mut Session,
     _: Args<'a>,
@@ -103,7 +103,7 @@ fn begin_snapshot(shared: &Shared) -> Done {
 }
 
 /// Stops as SIGTERM does. The log keeps every write, so `SAVE` and `NOSAVE` only concern a dump file. Success has no reply.
-pub fn shutdown<'a>(
+pub(crate) fn shutdown<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,

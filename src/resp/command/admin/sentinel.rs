@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use crate::{
     node::replication::{ReplicaSet, view::SetView},
@@ -22,14 +22,14 @@ use crate::{
 
 const ABOUT_MASTER: [&str; 5] = ["MASTER", "REPLICAS", "SLAVES", "SENTINELS", "CKQUORUM"];
 
-pub fn sentinel(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    if !control.shared.node.is_member() {
+pub(crate) fn sentinel(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    if !control.shared.node.log().is_member() {
         return Err(Fail::text(
             "ERR this node is in no replica set, so it cannot answer for Redis Sentinel: connect to it directly",
         ));
     }
     let shared = control.shared;
-    let (set, view) = (shared.node.replica_set(), shared.node.log().set_view());
+    let (set, view) = (shared.node.log().replica_set(), shared.node.log().set_view());
     answer(
         &Seen {
             set: &set,

@@ -26,23 +26,23 @@ use crate::{
     },
 };
 
-pub fn ok(_: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn ok(_: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.ok();
     Ok(())
 }
 
-pub fn info(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn info(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.verbatim(&info::text(control.shared, &info::sections(args)));
     Ok(())
 }
 
-pub fn lolwut(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn lolwut(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     args.get(2).filter(|_| is(&args[1], "VERSION")).map(int).transpose()?;
     reply.verbatim(&format!("{PRODUCT} {VERSION}, which answers as Redis ver. {REDIS_VERSION}\n"));
     Ok(())
 }
 
-pub fn module(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn module(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() != 2 || !is(&args[1], "LIST") {
         return other_subcommand("MODULE", args, reply);
     }
@@ -50,23 +50,23 @@ pub fn module(_: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Don
     Ok(())
 }
 
-pub fn time(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
-    write_time(control.shared.node.now(), reply);
+pub(crate) fn time(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+    write_time(control.shared.node.storage().now(), reply);
     Ok(())
 }
 
-pub fn write_time(UnixMillis(now): UnixMillis, reply: &mut Reply<'_>) {
+pub(crate) fn write_time(UnixMillis(now): UnixMillis, reply: &mut Reply<'_>) {
     reply.array(2);
     reply.bulks([&(now / 1000).to_string(), &(now % 1000 * 1000).to_string()]);
 }
 
-pub fn lastsave(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn lastsave(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(info::last_save(control.shared) as i64);
     Ok(())
 }
 
 /// The offset of a replica is that of its primary minus the number of frames that it lacks, because LSNs have gaps.
-pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let node = &control.shared.node;
     if control.shared.is_sentinel {
         reply.array(2);
@@ -75,8 +75,8 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
         reply.bulk(control.shared.settings.sentinel_name.as_bytes());
         return Ok(());
     }
-    let appended = node.stats().appended.0 as i64;
-    if node.role() == Role::Primary {
+    let appended = node.storage().stats().appended.0 as i64;
+    if node.log().role() == Role::Primary {
         let replicas = node.log().answering_replicas();
         reply.array(3);
         reply.bulk(b"master");
@@ -95,12 +95,12 @@ pub fn role(control: &mut Control<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Do
     Ok(())
 }
 
-pub fn slowlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn slowlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     use_log("SLOWLOG", &control.shared.node.traffic().slow_log, args, reply)
 }
 
 /// `SLOWLOG`, with the kind of log as the last argument.
-pub fn commandlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn commandlog(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() == 2
         || !find_subcommand("COMMANDLOG", &args[1]).is_some_and(|row| takes(row.arity, args.len()))
     {

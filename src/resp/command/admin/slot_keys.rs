@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use emberkeep_client::{SLOTS, slot_of};
+use emberkeep_client::internal::{SLOTS, slot_of};
 
 use super::{
     cluster::{describe, seen},
@@ -25,7 +25,7 @@ use crate::{
 const PAGE: usize = 1000;
 
 /// All subcommands of `CLUSTER`.
-pub fn cluster<'a>(
+pub(crate) fn cluster<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,
@@ -75,5 +75,5 @@ async fn visit(shared: &Shared, namespace: u16, slot: u16, mut each: impl FnMut(
         cursor = page.next.filter(|_| goes_on);
         tokio::task::yield_now().await;
     }
-    Ok(shared.node.wait_for(barrier).await?)
+    Ok(shared.node.log().wait_for(barrier).await?)
 }

@@ -13,7 +13,7 @@ const NO_REPLICATION: Fail = Fail::text(
     "ERR this server does not replicate as Redis does: it only sends all keys to `redis-cli --rdb`",
 );
 
-pub fn replconf(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn replconf(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let dump = &mut control.session.dump;
     // A replica ignores the errors.
     dump.has_options = true;
@@ -30,7 +30,7 @@ pub fn replconf(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>
 
 /// A replica is refused, because it would fetch the file again and again. It always sends `REPLCONF` first. `--cluster backup`
 /// sends none, but reads a file of unknown length too.
-pub fn sync(control: &mut Control<'_>, _: Args<'_>, _: &mut Reply<'_>) -> Done {
+pub(crate) fn sync(control: &mut Control<'_>, _: Args<'_>, _: &mut Reply<'_>) -> Done {
     let dump = &mut control.session.dump;
     dump.is_due = !dump.has_options || dump.reads_mark && dump.is_only;
     control.session.closing |= dump.is_due;

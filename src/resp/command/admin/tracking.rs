@@ -19,7 +19,7 @@ const PREFIXES_MAX: usize = 1000;
 const PREFIX_LEN_MAX: usize = 4096;
 
 /// `CLIENT TRACKING ON`.
-pub fn begin(control: &mut Control<'_>, args: Args<'_>) -> Done {
+pub(super) fn begin(control: &mut Control<'_>, args: Args<'_>) -> Done {
     let mut mode = parse(control, args)?;
     let old = control.session.tracked.as_ref().map(|tracked| &tracked.mode);
     let wrong = match old {
@@ -114,7 +114,7 @@ fn merged(mut all: Vec<Vec<u8>>, new: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Fail
 }
 
 /// `CLIENT CACHING`: makes an exception for the next command, or transaction.
-pub fn caching(control: &mut Control<'_>, word: &[u8]) -> Done {
+pub(super) fn caching(control: &mut Control<'_>, word: &[u8]) -> Done {
     let off = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled";
     let tracked = control.session.tracked.as_mut().ok_or(Fail::text(off))?;
     match word {
@@ -133,11 +133,11 @@ pub fn caching(control: &mut Control<'_>, word: &[u8]) -> Done {
 }
 
 /// The id of `CLIENT GETREDIR`: 0 without a redirect, and -1 without tracking.
-pub fn redirect(control: &Control<'_>) -> i64 {
+pub(super) fn redirect(control: &Control<'_>) -> i64 {
     control.session.tracked.as_ref().map_or(-1, |tracked| tracked.mode.redirect.unwrap_or(0).cast_signed())
 }
 
-pub fn info(control: &Control<'_>, reply: &mut Reply<'_>) {
+pub(super) fn info(control: &Control<'_>, reply: &mut Reply<'_>) {
     let tracked = control.session.tracked.as_deref();
     let (mode, is_exception) =
         tracked.map(|tracked| (tracked.mode.clone(), tracked.is_exception)).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use tokio::time::timeout;
 
 use super::config;
@@ -25,16 +25,16 @@ use crate::{
 const WITH_TLS_OR_KEYS: &str = "to follow an emberkeep server that needs TLS or a key, restart this node with --replica-of and the URL of that server";
 
 /// A running command. Its reply is complete when this future is ready.
-pub type Waiting<'a> = Pin<Box<dyn Future<Output = Done> + 'a>>;
+pub(crate) type Waiting<'a> = Pin<Box<dyn Future<Output = Done> + 'a>>;
 
-pub fn millis(text: &[u8]) -> Result<u64, Fail> {
+pub(crate) fn millis(text: &[u8]) -> Result<u64, Fail> {
     let millis = number::integer(text).ok_or(Fail::text("ERR timeout is not an integer or out of range"))?;
     u64::try_from(millis).map_err(|_| Fail::text("ERR timeout is negative"))
 }
 
 /// `NO ONE` promotes this replica. Else the arguments are the Redis address of another node. This node asks it for its HTTP
 /// address, because replication uses HTTP.
-pub fn replica_of<'a>(
+pub(crate) fn replica_of<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,
@@ -43,7 +43,7 @@ pub fn replica_of<'a>(
     Box::pin(async move {
         if is(&args[1], "NO") && is(&args[2], "ONE") {
             // As in redis-server, this is no error on a primary.
-            if shared.node.role() == Role::Replica {
+            if shared.node.log().role() == Role::Replica {
                 shared.node.promote(false).await?;
             }
             reply.ok();
@@ -58,7 +58,7 @@ pub fn replica_of<'a>(
             server.authority(),
             session.client.local
         );
-        let run_id = emberkeep_client::info(&server, "server", "run_id")
+        let run_id = emberkeep_client::internal::info(&server, "server", "run_id")
             .await
             .map_err(|e| failed(format!("{e}; {WITH_TLS_OR_KEYS}; {advice}")))?;
         if run_id.is_some_and(|run_id| run_id == shared.run_id()) {
@@ -66,13 +66,13 @@ pub fn replica_of<'a>(
                 "ERR this is the address of the server itself: use that of another server",
             ));
         }
-        let http = emberkeep_client::info(&server, "server", "emberkeep_http").await;
+        let http = emberkeep_client::internal::info(&server, "server", "emberkeep_http").await;
         let http = http.map_err(|e| failed(e.to_string()))?;
         let http = http.ok_or_else(|| {
             failed(format!("that server is not an emberkeep server, so it cannot be followed; {advice}"))
         })?;
         let primary = Address::named(&http, server.host()).map_err(failed)?;
-        shared.node.follow(primary)?;
+        shared.node.topology().follow(primary)?;
         reply.ok();
         Ok(())
     })
@@ -83,7 +83,7 @@ fn within(millis: u64) -> Option<Duration> {
 }
 
 /// Counts the replicas that have all writes up to now on their disks.
-pub fn wait<'a>(
+pub(crate) fn wait<'a>(
     shared: &'a Arc<Shared>,
     _: &'a mut Session,
     args: Args<'a>,
@@ -92,17 +92,17 @@ pub fn wait<'a>(
     Box::pin(async move {
         let count = number::integer(&args[1]).ok_or(Fail::NOT_AN_INTEGER)?;
         let within = within(millis(&args[2])?);
-        if shared.node.role() == Role::Replica {
+        if shared.node.log().role() == Role::Replica {
             return Err(Fail::text("ERR WAIT cannot be used with replica instances."));
         }
-        let written = shared.node.stats().appended;
+        let written = shared.node.storage().stats().appended;
         let count = usize::try_from(count).unwrap_or(0);
-        reply.int(shared.node.wait_for_replicas(written, count, within).await as i64);
+        reply.int(shared.node.log().wait_for_replicas(written, count, within).await as i64);
         Ok(())
     })
 }
 
-pub fn wait_aof<'a>(
+pub(crate) fn wait_aof<'a>(
     shared: &'a Arc<Shared>,
     _: &'a mut Session,
     args: Args<'a>,
@@ -127,15 +127,15 @@ pub fn wait_aof<'a>(
             (0..2).for_each(|_| reply.int(0));
             return Ok(());
         }
-        let written = shared.node.stats().appended;
-        let everything = shared.node.barrier_now();
+        let written = shared.node.storage().stats().appended;
+        let everything = shared.node.log().barrier_now();
         let sync = async {
             if local == 0 {
-                return Ok(shared.node.is_reached(everything)
-                    && shared.node.wait_for(everything).await.is_ok()
-                    && shared.node.stats().halted.is_none());
+                return Ok(shared.node.log().is_reached(everything)
+                    && shared.node.log().wait_for(everything).await.is_ok()
+                    && shared.node.storage().stats().halted.is_none());
             }
-            let synced = shared.node.wait_for(everything);
+            let synced = shared.node.log().wait_for(everything);
             match within {
                 None => synced.await.map(|()| true),
                 Some(within) => {
@@ -143,7 +143,8 @@ pub fn wait_aof<'a>(
                 }
             }
         };
-        let (synced, replicas) = tokio::join!(sync, shared.node.wait_for_replicas(written, replicas, within));
+        let (synced, replicas) =
+            tokio::join!(sync, shared.node.log().wait_for_replicas(written, replicas, within));
         let synced = synced?;
         reply.array(2);
         reply.int(synced.into());
@@ -153,11 +154,11 @@ pub fn wait_aof<'a>(
 }
 
 /// `WAIT` and `WAITAOF` in a transaction or a script: they say what has been reached.
-pub fn without_waiting(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn without_waiting(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     args.range(1, args.len() - 1).iter().try_for_each(|count| int(count).map(drop))?;
     millis(&args[args.len() - 1])?;
-    let (node, stats) = (&shared.node, shared.node.stats());
-    let mut replicas = node.replicas_with(stats.appended);
+    let (node, stats) = (&shared.node, shared.node.storage().stats());
+    let mut replicas = node.log().replicas_with(stats.appended);
     if is(&args[0], "WAITAOF") {
         reply.array(2);
         reply.int((!node.storage().is_memory_only() && stats.durable >= stats.appended).into());
@@ -167,7 +168,7 @@ pub fn without_waiting(shared: &Shared, args: Args<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-pub fn config<'a>(
+pub(crate) fn config<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,

@@ -178,11 +178,11 @@ impl<S: Fn(usize) -> Option<u8>> Bitmap<S> {
     }
 }
 
-pub fn bitfield(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn bitfield(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     run(keys, &args[1], &parse(args)?, reply)
 }
 
-pub fn bitfield_ro(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn bitfield_ro(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let ops = parse(args)?;
     if written_len(&ops) > 0 {
         return Err(Fail::text("ERR BITFIELD_RO only supports the GET subcommand"));

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "bitcount" -2 ONE_KEY => Read, "bitmap" "2.6.0" [ReadOnly] Run::Keys(bitcount), "Counts the bits of a value that are set.";
     "bitfield" -2 ONE_KEY => MayChange, "bitmap" "3.2.0" [Write DenyOom] Run::Keys(fields::bitfield), "Reads, writes and adds to integers of any width in a value.";
     "bitfield_ro" -2 ONE_KEY => Read, "bitmap" "6.0.0" [ReadOnly Fast] Run::Keys(fields::bitfield_ro), "Reads integers of any width in a value.";
@@ -112,7 +112,7 @@ impl Span {
 
 /// Converts a range of `len` units, with an inclusive end and negative numbers that count from the end, to one with an
 /// exclusive end.
-pub fn between(len: i64, start: i64, end: i64) -> (u64, u64) {
+pub(super) fn between(len: i64, start: i64, end: i64) -> (u64, u64) {
     if start < 0 && end < 0 && start > end { (0, 0) } else { clamp(len, start, end) }
 }
 

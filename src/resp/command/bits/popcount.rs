@@ -5,7 +5,7 @@
     expect(unsafe_code, reason = "only unsafe code can call a function with more target features")
 )]
 
-pub fn of_words(words: &[[u8; 8]]) -> u64 {
+pub(super) fn of_words(words: &[[u8; 8]]) -> u64 {
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("avx2") {
         // SAFETY: this processor has AVX2.

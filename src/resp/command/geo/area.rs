@@ -15,20 +15,20 @@ const NEIGHBORS: [(i64, i64); 9] =
 
 /// The shape of an area, with sizes in meters.
 #[derive(Clone, Copy, Debug)]
-pub enum Shape {
+pub(super) enum Shape {
     Circle { radius: f64 },
     Box { width: f64, height: f64 },
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Area {
+pub(super) struct Area {
     pub center: Point,
     pub shape: Shape,
 }
 
 impl Area {
     /// The distance of a point from the center, if it is inside.
-    pub fn distance_within(self, point: Point) -> Option<f64> {
+    pub(super) fn distance_within(self, point: Point) -> Option<f64> {
         match self.shape {
             Shape::Circle { radius } => Some(self.center.distance(point)).filter(|&meters| meters <= radius),
             Shape::Box { width, height } => {
@@ -40,7 +40,7 @@ impl Area {
     }
 
     /// Disjoint ranges that contain the scores of all points inside.
-    pub fn score_ranges(self) -> Vec<Range<u64>> {
+    pub(super) fn score_ranges(self) -> Vec<Range<u64>> {
         let (east_west, north_south) = self.reach();
         let mut bits = self.finest_grid();
         let (columns, rows) = loop {

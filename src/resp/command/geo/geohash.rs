@@ -6,30 +6,30 @@
 use std::{f64::consts::PI, ops::Range};
 
 /// Bits of a column, and of a row, in a score.
-pub const BITS_MAX: u32 = 26;
+pub(super) const BITS_MAX: u32 = 26;
 /// The radius of the earth in meters, as Redis defines it.
-pub const EARTH_RADIUS: f64 = 6_372_797.560_856;
-pub const RADIANS_PER_DEGREE: f64 = PI / 180.0;
+pub(super) const EARTH_RADIUS: f64 = 6_372_797.560_856;
+pub(super) const RADIANS_PER_DEGREE: f64 = PI / 180.0;
 
-pub const LONGITUDE: Axis = Axis { max: 180.0 };
+pub(super) const LONGITUDE: Axis = Axis { max: 180.0 };
 /// The Web Mercator map ends before the poles.
-pub const LATITUDE: Axis = Axis { max: 85.051_128_78 };
+pub(super) const LATITUDE: Axis = Axis { max: 85.051_128_78 };
 const STANDARD_LATITUDE: Axis = Axis { max: 90.0 };
 
 /// The degrees from `-max` to `max`.
 #[derive(Clone, Copy, Debug)]
-pub struct Axis {
+pub(super) struct Axis {
     pub max: f64,
 }
 
 impl Axis {
     /// Which of 2^`bits` slices a coordinate is in. `max` itself is in an extra one, after the last.
-    pub fn slice(self, degrees: f64, bits: u32) -> i64 {
+    pub(super) fn slice(self, degrees: f64, bits: u32) -> i64 {
         ((degrees + self.max) / (2.0 * self.max) * f64::from(1 << bits)) as i64
     }
 
     /// Where a slice begins.
-    pub fn edge(self, slice: i64, bits: u32) -> f64 {
+    pub(super) fn edge(self, slice: i64, bits: u32) -> f64 {
         -self.max + slice as f64 / f64::from(1 << bits) * (2.0 * self.max)
     }
 
@@ -40,20 +40,20 @@ impl Axis {
 
 /// A point on the map, in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Point {
+pub(super) struct Point {
     pub longitude: f64,
     pub latitude: f64,
 }
 
 impl Point {
     /// Returns `None` if the point is not on the map.
-    pub fn new(longitude: f64, latitude: f64) -> Option<Point> {
+    pub(super) fn new(longitude: f64, latitude: f64) -> Option<Point> {
         (longitude.abs() <= LONGITUDE.max && latitude.abs() <= LATITUDE.max)
             .then_some(Point { longitude, latitude })
     }
 
     /// The middle of the cell with this score. A score that is no geohash gives some point on the map too.
-    pub fn of_score(score: f64) -> Point {
+    pub(super) fn of_score(score: f64) -> Point {
         let hash = if score < 0.0 { (score as i64).cast_unsigned() } else { score as u64 };
         Point {
             longitude: LONGITUDE.middle(even_bits(hash >> 1)),
@@ -61,12 +61,12 @@ impl Point {
         }
     }
 
-    pub fn score(self) -> f64 {
+    pub(super) fn score(self) -> f64 {
         self.hash(LATITUDE) as f64
     }
 
     /// The standard geohash, whose latitudes reach the poles. 52 bits fill ten of its characters.
-    pub fn geohash(self) -> [u8; 11] {
+    pub(super) fn geohash(self) -> [u8; 11] {
         const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let hash = self.hash(STANDARD_LATITUDE);
         std::array::from_fn(|at| if at < 10 { DIGITS[(hash >> (47 - 5 * at)) as usize % 32] } else { b'0' })
@@ -77,7 +77,7 @@ impl Point {
     }
 
     /// The distance in meters on a sphere, by the haversine formula.
-    pub fn distance(self, other: Point) -> f64 {
+    pub(super) fn distance(self, other: Point) -> f64 {
         let half_sine =
             |from: f64, to: f64| ((to * RADIANS_PER_DEGREE - from * RADIANS_PER_DEGREE) / 2.0).sin();
         let across = half_sine(self.longitude, other.longitude);
@@ -92,13 +92,13 @@ impl Point {
     }
 
     /// The distance in meters between the latitudes of the two points.
-    pub fn distance_north_south(self, other: Point) -> f64 {
+    pub(super) fn distance_north_south(self, other: Point) -> f64 {
         EARTH_RADIUS * (other.latitude * RADIANS_PER_DEGREE - self.latitude * RADIANS_PER_DEGREE).abs()
     }
 }
 
 /// The scores in a cell of the grid with 2^`bits` columns and rows.
-pub fn scores_of_cell(column: i64, row: i64, bits: u32) -> Range<u64> {
+pub(super) fn scores_of_cell(column: i64, row: i64, bits: u32) -> Range<u64> {
     let (cell, shift) = (interleave(column, row), 2 * (BITS_MAX - bits));
     cell << shift..(cell + 1) << shift
 }

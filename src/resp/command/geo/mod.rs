@@ -12,7 +12,7 @@ use super::{
     row::{Command, Run, commands},
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "geoadd" -5 ONE_KEY => Update, "geo" "3.2.0" [Write DenyOom] Run::Keys(places::geoadd), "Adds places to a sorted set, or moves them.";
     "geodist" -4 ONE_KEY => Read, "geo" "3.2.0" [ReadOnly] Run::Keys(places::geodist), "Returns the distance between two places.";
     "geohash" -2 ONE_KEY => Read, "geo" "3.2.0" [ReadOnly] Run::Keys(places::geohash), "Returns the standard geohashes of places.";

@@ -14,11 +14,11 @@ use crate::{
 };
 
 /// The position of a member.
-pub fn position(set: Collection<'_>, name: &[u8]) -> Option<Point> {
+pub(super) fn position(set: Collection<'_>, name: &[u8]) -> Option<Point> {
     set.get(name).map(|member| Point::of_score(member.score))
 }
 
-pub fn geoadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn geoadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut options = AddOptions::default();
     let triples = args.from(2 + args.from(2).iter().take_while(|word| options.take_common(word)).count());
     if triples.len() == 0 || !triples.len().is_multiple_of(3) || (options.only_new && options.only_existing) {
@@ -34,14 +34,14 @@ pub fn geoadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     add(keys, &args[1], members, options, reply)
 }
 
-pub fn geopos(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn geopos(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     for_each_position(keys, args, reply, |reply, point| match point {
         Some(point) => text::write_point(reply, point),
         None => reply.nil_array(),
     })
 }
 
-pub fn geohash(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn geohash(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     for_each_position(keys, args, reply, |reply, point| match point {
         Some(point) => reply.bulk(&point.geohash()),
         None => reply.nil(),
@@ -62,7 +62,7 @@ fn for_each_position(
     Ok(())
 }
 
-pub fn geodist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn geodist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let unit = match args.len() {
         4 => 1.0,
         5 => text::parse_unit(&args[4])?,

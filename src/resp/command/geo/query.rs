@@ -20,7 +20,7 @@ use crate::{
 
 /// The syntax of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub(super) enum Form {
     Radius { may_store: bool },
     RadiusByMember { may_store: bool },
     Search,
@@ -29,12 +29,12 @@ pub enum Form {
 
 impl Form {
     /// The position of the key to search.
-    pub fn source_at(self) -> usize {
+    pub(super) fn source_at(self) -> usize {
         if self == Form::SearchStore { 2 } else { 1 }
     }
 
     /// Whether options give the area.
-    pub fn is_search(self) -> bool {
+    pub(super) fn is_search(self) -> bool {
         matches!(self, Form::Search | Form::SearchStore)
     }
 
@@ -44,7 +44,7 @@ impl Form {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub(super) enum Order {
     NearestFirst,
     FarthestFirst,
 }
@@ -58,7 +58,7 @@ enum Center {
 
 /// A search.
 #[derive(Debug, Default)]
-pub struct Query<'a> {
+pub(super) struct Query<'a> {
     center: Option<Center>,
     shape: Option<Shape>,
     /// The length of the distance unit, in meters.
@@ -76,7 +76,7 @@ pub struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Parses the arguments. Needs the set, because a missing member is reported before errors in later arguments.
-    pub fn parse(args: Args<'a>, form: Form, set: Collection<'_>) -> Result<Query<'a>, Fail> {
+    pub(super) fn parse(args: Args<'a>, form: Form, set: Collection<'_>) -> Result<Query<'a>, Fail> {
         let mut query = Query::default();
         let mut words = Words::new(args, form.source_at() + 1);
         match form {
@@ -106,13 +106,13 @@ impl<'a> Query<'a> {
     }
 
     /// The area to search; `None` if the center is a member of an absent key.
-    pub fn area(&self) -> Option<Area> {
+    pub(super) fn area(&self) -> Option<Area> {
         let (Center::Point(center) | Center::Member(Some(center))) = self.center? else { return None };
         Some(Area { center, shape: self.shape? })
     }
 
     /// How many values a reply has beside the name of each place.
-    pub fn details(&self) -> usize {
+    pub(super) fn details(&self) -> usize {
         usize::from(self.with_distance) + usize::from(self.with_score) + usize::from(self.with_point)
     }
 

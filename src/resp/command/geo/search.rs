@@ -23,27 +23,27 @@ struct Hit<'a> {
     meters: f64,
 }
 
-pub fn georadius(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn georadius(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     search(keys, args, reply, Form::Radius { may_store: true })
 }
 
-pub fn georadius_ro(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn georadius_ro(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     search(keys, args, reply, Form::Radius { may_store: false })
 }
 
-pub fn georadiusbymember(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn georadiusbymember(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     search(keys, args, reply, Form::RadiusByMember { may_store: true })
 }
 
-pub fn georadiusbymember_ro(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn georadiusbymember_ro(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     search(keys, args, reply, Form::RadiusByMember { may_store: false })
 }
 
-pub fn geosearch(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn geosearch(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     search(keys, args, reply, Form::Search)
 }
 
-pub fn geosearchstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn geosearchstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     search(keys, args, reply, Form::SearchStore)
 }
 

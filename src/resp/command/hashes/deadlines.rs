@@ -124,19 +124,19 @@ fn event_of(keys: &Keys<'_, '_>, deadline: Option<UnixMillis>) -> &'static str {
     }
 }
 
-pub fn hexpire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hexpire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire("hexpire", Unit::Seconds, keys, args, reply)
 }
 
-pub fn hpexpire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hpexpire(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire("hpexpire", Unit::Millis, keys, args, reply)
 }
 
-pub fn hexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire("hexpireat", Unit::AtSeconds, keys, args, reply)
 }
 
-pub fn hpexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hpexpireat(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     expire("hpexpireat", Unit::AtMillis, keys, args, reply)
 }
 
@@ -157,7 +157,7 @@ fn expire(command: &str, unit: Unit, keys: &mut Keys<'_, '_>, args: Args<'_>, re
     Ok(())
 }
 
-pub fn hpersist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hpersist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let names = only_fields(args)?.ok_or(WRONG_COUNT)?;
     reply.array(names.len());
     let is_changed = change_deadlines(keys, &args[1], names, None, |field| {
@@ -171,19 +171,19 @@ pub fn hpersist(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-pub fn httl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn httl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply_deadlines(Unit::Seconds, keys, args, reply)
 }
 
-pub fn hpttl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hpttl(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply_deadlines(Unit::Millis, keys, args, reply)
 }
 
-pub fn hexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply_deadlines(Unit::AtSeconds, keys, args, reply)
 }
 
-pub fn hpexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hpexpiretime(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply_deadlines(Unit::AtMillis, keys, args, reply)
 }
 
@@ -257,7 +257,7 @@ impl<'a> Options<'a> {
     }
 }
 
-pub fn hgetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hgetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, names) = options_and_fields(args, 2, 1, |words| Options::parse(words, false))?;
     if options.time.is_none() && !options.persists {
         return reply_values(keys, &args[1], names, reply);
@@ -268,7 +268,7 @@ pub fn hgetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     get_and_change(keys, &args[1], names, deadline, event_of(keys, deadline), reply)
 }
 
-pub fn hgetdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hgetdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let names = only_fields(args)?.ok_or(WRONG_COUNT)?;
     get_and_change(keys, &args[1], names, Some(UnixMillis(0)), "hdel", reply)
 }
@@ -292,7 +292,7 @@ fn get_and_change(
     Ok(())
 }
 
-pub fn hsetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn hsetex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, words) = options_and_fields(args, 2, 2, |words| Options::parse(words, true))?;
     let (key, fields) = (&args[1], pairs(words));
     let found = keys.read(key, Hash)?;

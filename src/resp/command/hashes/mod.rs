@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "hdel" -3 ONE_KEY => Remove, "hash" "2.0.0" [Write Fast] Run::Keys(hdel), "Removes fields from a hash.";
     "hexists" 3 ONE_KEY => Inspect, "hash" "2.0.0" [ReadOnly Fast] Run::Keys(hexists), "Tells whether a hash has a field.";
     "hexpire" -6 ONE_KEY => Update, "hash" "9.0.0" [Write Fast] Run::Keys(deadlines::hexpire), "Lets fields expire after a number of seconds.";

@@ -3,15 +3,15 @@
 
 /// Bits of a hash that select the register.
 const INDEX_BITS: u32 = 14;
-pub const REGISTERS: usize = 1 << INDEX_BITS;
+pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 /// The highest rank of an element.
 const RANK_MAX: usize = (u64::BITS - INDEX_BITS) as usize + 1;
 
 /// How many registers hold each number of six bits.
-pub type Histogram = [u32; 64];
+pub(super) type Histogram = [u32; 64];
 
 /// The register of an element, and its rank: the position of the first one in the other bits of its hash.
-pub fn place(element: &[u8]) -> (usize, u8) {
+pub(super) fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, 0xadc8_3b19);
     let rank = (hash >> INDEX_BITS | 1 << (RANK_MAX - 1)).trailing_zeros() + 1;
     (hash as usize % REGISTERS, rank as u8)
@@ -35,7 +35,7 @@ fn murmur64a(bytes: &[u8], seed: u64) -> u64 {
 }
 
 /// The estimated number of distinct elements, by Otmar Ertl's improved raw estimator.
-pub fn count(histogram: &Histogram) -> i64 {
+pub(super) fn count(histogram: &Histogram) -> i64 {
     const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
     let all = REGISTERS as f64;
     let full = all * tau((all - f64::from(histogram[RANK_MAX])) / all);
@@ -45,7 +45,7 @@ pub fn count(histogram: &Histogram) -> i64 {
 }
 
 /// The [`count`] of these registers.
-pub fn count_registers(registers: &[u8; REGISTERS]) -> i64 {
+pub(super) fn count_registers(registers: &[u8; REGISTERS]) -> i64 {
     // Neighbouring registers are often equal, so increments of a single counter would stall each other.
     let mut lanes = [[0u32; 8]; 64];
     for eight in registers.as_chunks::<8>().0 {

@@ -50,11 +50,11 @@ thread_local! {
 
 /// A string with the header of a HyperLogLog. Sparse registers are checked when they are read.
 #[derive(Clone, Copy, Debug)]
-pub struct Sketch<'a>(&'a [u8]);
+pub(super) struct Sketch<'a>(&'a [u8]);
 
 /// A sketch after a change.
 #[derive(Debug)]
-pub struct Raised {
+pub(super) struct Raised {
     pub bytes: Vec<u8>,
     /// Whether any register is higher than before.
     pub is_higher: bool,
@@ -64,9 +64,9 @@ pub struct Raised {
 
 impl<'a> Sketch<'a> {
     /// The sketch without elements: one run of zeros.
-    pub const EMPTY: Sketch<'static> = Sketch(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff");
+    pub(super) const EMPTY: Sketch<'static> = Sketch(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff");
 
-    pub fn of(bytes: &'a [u8]) -> Result<Sketch<'a>, Fail> {
+    pub(super) fn of(bytes: &'a [u8]) -> Result<Sketch<'a>, Fail> {
         let has_header = bytes.len() >= HEADER_LEN && bytes.starts_with(MAGIC);
         match has_header.then(|| bytes[ENCODING_AT]) {
             Some(SPARSE) => Ok(Sketch(bytes)),
@@ -75,12 +75,12 @@ impl<'a> Sketch<'a> {
         }
     }
 
-    pub fn is_dense(self) -> bool {
+    pub(super) fn is_dense(self) -> bool {
         self.0[ENCODING_AT] == DENSE
     }
 
     /// The estimated number of elements in the sketch.
-    pub fn count(self) -> Result<i64, Fail> {
+    pub(super) fn count(self) -> Result<i64, Fail> {
         let cached = i64::from_le_bytes(*self.0[..HEADER_LEN].last_chunk().expect("it is a header"));
         if cached >= 0 {
             return Ok(cached);
@@ -106,7 +106,7 @@ impl<'a> Sketch<'a> {
     }
 
     /// Raises each of `registers` to this sketch's rank, if that is higher.
-    pub fn merge_into(self, registers: &mut [u8; REGISTERS]) -> Result<(), Fail> {
+    pub(super) fn merge_into(self, registers: &mut [u8; REGISTERS]) -> Result<(), Fail> {
         let raise = |register: &mut u8, rank: u8| *register = rank.max(*register);
         if !self.is_dense() {
             return self.visit(|run, rank| {
@@ -147,7 +147,7 @@ impl<'a> Sketch<'a> {
 
     /// A copy in which each of these registers has at least its rank, and whose cached count is stale. `ranks` must ascend by
     /// register. It stays sparse if it can, unless it `must_be_dense`.
-    pub fn raise(self, ranks: &[(usize, u8)], must_be_dense: bool) -> Result<Raised, Fail> {
+    pub(super) fn raise(self, ranks: &[(usize, u8)], must_be_dense: bool) -> Result<Raised, Fail> {
         let fits = !must_be_dense && ranks.iter().all(|(_, rank)| *rank <= SPARSE_RANK_MAX);
         let mut raised = if self.is_dense() {
             raise_dense(self.0.to_vec(), ranks)

@@ -17,7 +17,7 @@ use crate::resp::{
     wire::{reply::Reply, request::Args},
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "pfadd" -2 ONE_KEY => Insert, "hyperloglog" "2.8.9" [Write DenyOom Fast] Run::Keys(pfadd), "Adds elements to a HyperLogLog.";
     "pfcount" -2 KeySpec::Range(1, -1, 1) => Read, "hyperloglog" "2.8.9" [ReadOnly] Run::Keys(pfcount), "Estimates the number of distinct elements in HyperLogLogs.";
     "pfmerge" -2 KeySpec::Range(1, -1, 1) => Merge Read, "hyperloglog" "2.8.9" [Write DenyOom] Run::Keys(pfmerge), "Adds the elements of HyperLogLogs to another.";

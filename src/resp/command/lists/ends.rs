@@ -19,7 +19,7 @@ use crate::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub(super) enum End {
     Left,
     Right,
 }
@@ -48,7 +48,13 @@ impl End {
 }
 
 /// Pushes elements at one end. An absent key is created only if `creates` is set.
-pub fn push(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End, creates: bool) -> Done {
+pub(super) fn push(
+    keys: &mut Keys<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    end: End,
+    creates: bool,
+) -> Done {
     let mut list = keys.edit(&args[1], List)?;
     let (len, count) = (list.view().len(), args.len() - 2);
     if len == 0 && !creates {
@@ -87,7 +93,7 @@ fn take(
     Ok(())
 }
 
-pub fn pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Done {
+pub(super) fn pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Done {
     if args.len() > 3 {
         return Err(Fail::arity(end.pop_event()));
     }
@@ -121,7 +127,7 @@ fn pop_first(
     Ok(false)
 }
 
-pub fn blocking_pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Done {
+pub(super) fn blocking_pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Done {
     let last = args.len() - 1;
     let timeout = timeout(&args[last])?;
     if !pop_first(keys, args.range(1, last), end, None, true, reply)? {
@@ -132,7 +138,7 @@ pub fn blocking_pop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'
 }
 
 /// `LMPOP`, or `BLMPOP`, whose first argument is its timeout.
-pub fn mpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, blocks: bool) -> Done {
+pub(super) fn mpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, blocks: bool) -> Done {
     let (names, is_right, count) = options::mpop(args, 1 + usize::from(blocks), ["LEFT", "RIGHT"])?;
     let timeout = blocks.then(|| timeout(&args[1])).transpose()?;
     let end = if is_right { End::Right } else { End::Left };
@@ -144,12 +150,12 @@ pub fn mpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, bloc
 }
 
 /// `LMOVE` and `BLMOVE`.
-pub fn lmove(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn lmove(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     move_one(keys, args, reply, (End::parse(&args[3])?, End::parse(&args[4])?), args.get(5))
 }
 
 /// `RPOPLPUSH` and `BRPOPLPUSH`.
-pub fn rpoplpush(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn rpoplpush(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     move_one(keys, args, reply, (End::Right, End::Left), args.get(3))
 }
 

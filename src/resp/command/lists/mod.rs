@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "blmove" 6 KeySpec::Range(1, 2, 1) => Take Insert, "list" "6.2.0" [Write DenyOom Blocking Consumes] Run::Keys(ends::lmove), "As LMOVE, and waits for an element.";
     "blmpop" -5 KeySpec::Counted { at: 2, step: 1 } => Take, "list" "7.0.0" [Write Blocking Consumes] Run::Keys(|k, a, r| ends::mpop(k, a, r, true)), "As LMPOP, and waits for an element.";
     "blpop" -3 KeySpec::Range(1, -2, 1) => Take, "list" "2.0.0" [Write Blocking Consumes] Run::Keys(|k, a, r| ends::blocking_pop(k, a, r, Left)), "Pops the first element of one of the lists, and waits for one.";

@@ -20,7 +20,7 @@ use crate::resp::{
 ///
 /// # Errors
 /// If scripts are off.
-pub fn budget(shared: &Shared, time: Duration) -> Result<Budget, Fail> {
+pub(super) fn budget(shared: &Shared, time: Duration) -> Result<Budget, Fail> {
     match shared.config.runs_scripts {
         true => Ok(Budget {
             time,
@@ -33,7 +33,7 @@ pub fn budget(shared: &Shared, time: Duration) -> Result<Budget, Fail> {
 }
 
 /// The reply to a failure.
-pub fn fail_of(failure: Failure, budget: &Budget) -> Fail {
+pub(super) fn fail_of(failure: Failure, budget: &Budget) -> Fail {
     let why = match failure {
         Failure::Error(text) => return Fail::Text(text.into()),
         Failure::Aborted(Abort::Time) => {
@@ -49,7 +49,12 @@ pub fn fail_of(failure: Failure, budget: &Budget) -> Fail {
 }
 
 /// Compiles and caches a script, unless it is cached already. `is_loaded`: it comes from `SCRIPT LOAD`.
-pub fn by_text(shared: &Shared, text: &[u8], is_loaded: bool, budget: &Budget) -> Result<Arc<Source>, Fail> {
+pub(super) fn by_text(
+    shared: &Shared,
+    text: &[u8],
+    is_loaded: bool,
+    budget: &Budget,
+) -> Result<Arc<Source>, Fail> {
     let digest = lua::digest(text);
     if let Some(source) = shared.scripts.get(&digest).filter(|_| !is_loaded) {
         return Ok(source);
@@ -60,20 +65,20 @@ pub fn by_text(shared: &Shared, text: &[u8], is_loaded: bool, budget: &Budget) -
     Ok(source)
 }
 
-pub fn by_digest(shared: &Shared, digest: &[u8]) -> Option<Arc<Source>> {
+pub(super) fn by_digest(shared: &Shared, digest: &[u8]) -> Option<Arc<Source>> {
     let mut lower: [u8; 40] = digest.try_into().ok()?;
     lower.make_ascii_lowercase();
     shared.scripts.get(std::str::from_utf8(&lower).ok()?)
 }
 
 /// Does the work of a queued `SCRIPT LOAD`, for the commands behind it. The command itself runs later, and reports any error.
-pub fn load_early(shared: &Shared, args: Args<'_>) {
+pub(crate) fn load_early(shared: &Shared, args: Args<'_>) {
     if args.len() == 3 && is(&args[1], "LOAD") {
         budget(shared, shared.script_time()).and_then(|budget| by_text(shared, &args[2], true, &budget)).ok();
     }
 }
 
-pub fn script(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn script(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = control.shared;
     match (&args[1], args.len()) {
         (w, 3..) if is(w, "EXISTS") => {
@@ -105,7 +110,7 @@ pub fn script(control: &mut Control<'_>, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 /// Ends the scripts and functions that are running. None of them has written anything yet.
-pub fn kill(shared: &Shared, reply: &mut Reply<'_>) -> Done {
+pub(super) fn kill(shared: &Shared, reply: &mut Reply<'_>) -> Done {
     if shared.scripts.running.load(Ordering::Relaxed) == 0 {
         return Err(Fail::text("NOTBUSY No scripts in execution right now."));
     }

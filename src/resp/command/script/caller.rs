@@ -1,6 +1,6 @@
 //! The commands that a script calls. Each is checked as if its client had sent it.
 
-use emberkeep_client::slot_of;
+use emberkeep_client::internal::slot_of;
 
 use super::inside;
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
 /// After a cold value, a script may make this many more calls plus twice its calls so far, to find values to load in parallel.
 const SPECULATIVE_CALLS_MIN: usize = 64;
 
-pub struct Caller<'k, 'a, 'n> {
+pub(super) struct Caller<'k, 'a, 'n> {
     keys: &'k mut Keys<'a, 'n>,
     is_read_only: bool,
     allows_cross_slot: bool,
@@ -38,7 +38,7 @@ pub struct Caller<'k, 'a, 'n> {
 }
 
 impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
-    pub fn new(
+    pub(super) fn new(
         keys: &'k mut Keys<'a, 'n>,
         declared: Args<'_>,
         flags: Option<Flags>,
@@ -77,7 +77,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
         if self.is_read_only && command.needs == Right::Writer {
             return Err(Fail::text("ERR Write commands are not allowed from read-only scripts."));
         }
-        if command.writes() && shared.node.role() != Role::Primary {
+        if command.writes() && shared.node.log().role() != Role::Primary {
             return Err(Fail::READ_ONLY);
         }
         session.known_placement().map_or(Ok(()), |placement| self.check_slots(placement, command, args))?;
@@ -91,7 +91,7 @@ impl<'k, 'a, 'n> Caller<'k, 'a, 'n> {
 
     fn check_slots(&mut self, placement: &Placement, command: &Command, args: Args<'_>) -> Done {
         for slot in command.keys.of(args).into_iter().map(slot_of) {
-            match self.keys.shared.node.owner(placement, slot) {
+            match self.keys.shared.node.topology().owner(placement, slot) {
                 Owner::Undecided => return Err(Fail::Moving),
                 // The script's earlier writes are dropped, so that a client can send it to the right node.
                 Owner::Other(..) => return Err(Fail::Aborted(NOT_LOCAL.to_owned())),

@@ -4,11 +4,11 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use super::cache::{budget, fail_of, kill};
 use crate::{
+    error::{Error, Result as NodeResult},
+    glob,
     node::{
         AckBarrier,
-        error::{Error, Result as NodeResult},
         functions::{Functions, Library, is_valid_name},
-        glob,
     },
     rdb::payload,
     resp::{
@@ -27,7 +27,7 @@ use crate::{
 /// How long a library may take to register its functions.
 const LOAD_TIME: Duration = Duration::from_millis(500);
 
-pub fn function<'a>(
+pub(super) fn function<'a>(
     shared: &'a Arc<Shared>,
     session: &'a mut Session,
     args: Args<'a>,
@@ -84,7 +84,7 @@ fn check_writer(shared: &Shared, session: &Session) -> Done {
 async fn current(shared: &Shared) -> Result<Arc<Functions>, Fail> {
     let mut barrier = AckBarrier::default();
     let functions = shared.node.config().functions(&mut barrier)?;
-    shared.node.wait_for(barrier).await?;
+    shared.node.log().wait_for(barrier).await?;
     Ok(functions)
 }
 
@@ -125,7 +125,7 @@ async fn restore(shared: &Shared, args: Args<'_>) -> Done {
             ));
         }
     };
-    let codes = payload::functions(&args[2], shared.node.settings().max_value_bytes as u64);
+    let codes = payload::functions(&args[2], shared.node.storage().settings().max_value_bytes as u64);
     let mut libraries = Vec::new();
     for code in codes.ok_or_else(|| Fail::error("DUMP payload version or checksum are wrong"))? {
         libraries.push(compile(shared, &code)?);

@@ -14,7 +14,7 @@ use crate::resp::{
 /// The sections of `INFO` that need no key.
 const SECTIONS: [&str; 5] = ["server", "clients", "memory", "replication", "cluster"];
 
-pub fn find(name: &str) -> Option<OnKeys> {
+pub(crate) fn find(name: &str) -> Option<OnKeys> {
     Some(match name {
         "echo" | "ping" => echo,
         "info" => some_info,

@@ -13,16 +13,16 @@
 mod cache;
 mod caller;
 mod function;
-pub mod inside;
-pub mod run;
+pub(crate) mod inside;
+pub(crate) mod run;
 
-pub use self::cache::load_early;
+pub(crate) use self::cache::load_early;
 use super::{
     key_spec::{KeySpec, NO_KEYS},
     row::{Command, Run, commands},
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(crate) const COMMANDS: &[Command] = commands! {
     "eval" -3 KeySpec::Counted { at: 2, step: 1 } => Change, "scripting" "2.6.0" [NoScript Stale SkipMonitor NoMandatoryKeys MayWrite] Run::Script, "Runs a Lua script as one transaction.";
     "eval_ro" -3 KeySpec::Counted { at: 2, step: 1 } => Read, "scripting" "7.0.0" [ReadOnly NoScript Stale SkipMonitor NoMandatoryKeys] Run::Script, "Runs a Lua script that only reads.";
     "evalsha" -3 KeySpec::Counted { at: 2, step: 1 } => Change, "scripting" "2.6.0" [NoScript Stale SkipMonitor NoMandatoryKeys MayWrite] Run::Script, "Runs a script by its digest.";

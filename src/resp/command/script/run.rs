@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Runs any of these commands. `keys` must be in [`Mode::Multi`](crate::resp::command::keys::Mode::Multi).
-pub fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn run(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let shared = keys.shared;
     let mut budget = budget(shared, shared.script_time())?;
     let now = shared.node.uptime();
@@ -86,7 +86,7 @@ fn check(keys: &Keys<'_, '_>, flags: Flags, is_read_only: bool) -> Done {
         Ok(())
     } else if is_read_only {
         Err(Fail::text("ERR Can not execute a script with write flag using *_ro command."))
-    } else if keys.shared.node.role() == Role::Primary {
+    } else if keys.shared.node.log().role() == Role::Primary {
         Ok(())
     } else {
         Err(Fail::READ_ONLY)

@@ -18,7 +18,7 @@ use crate::{
 
 /// The options of `ZADD`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AddOptions {
+pub(crate) struct AddOptions {
     pub only_new: bool,
     pub only_existing: bool,
     pub only_greater: bool,
@@ -30,7 +30,7 @@ pub struct AddOptions {
 
 impl AddOptions {
     /// Takes one of the options that `GEOADD` has too. Returns whether the word is one.
-    pub fn take_common(&mut self, word: &[u8]) -> bool {
+    pub(crate) fn take_common(&mut self, word: &[u8]) -> bool {
         match word {
             _ if is(word, "nx") => self.only_new = true,
             _ if is(word, "xx") => self.only_existing = true,
@@ -77,11 +77,11 @@ impl AddOptions {
     }
 }
 
-pub fn zadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn zadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     parse_and_add(keys, args, reply, AddOptions::default())
 }
 
-pub fn zincrby(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(crate) fn zincrby(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     parse_and_add(keys, args, reply, AddOptions { increments: true, ..AddOptions::default() })
 }
 
@@ -104,7 +104,7 @@ fn parse_and_add(
 }
 
 /// Adds members one after the other, and writes the reply of `ZADD`.
-pub fn add(
+pub(crate) fn add(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
     mut members: Vec<Element<'_>>,

@@ -121,31 +121,31 @@ impl<'a> Input<'a> {
     }
 }
 
-pub fn zunion(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zunion(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zunion", Operation::Union, Target::Reply)
 }
 
-pub fn zunionstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zunionstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zunionstore", Operation::Union, Target::Store)
 }
 
-pub fn zinter(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zinter(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zinter", Operation::Intersection, Target::Reply)
 }
 
-pub fn zinterstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zinterstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zinterstore", Operation::Intersection, Target::Store)
 }
 
-pub fn zintercard(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zintercard(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zintercard", Operation::Intersection, Target::Count)
 }
 
-pub fn zdiff(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zdiff(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zdiff", Operation::Difference, Target::Reply)
 }
 
-pub fn zdiffstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zdiffstore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     combine(keys, args, reply, "zdiffstore", Operation::Difference, Target::Store)
 }
 

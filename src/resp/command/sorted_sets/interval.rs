@@ -9,7 +9,7 @@ use crate::{
 
 /// The kind of an interval's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum By {
+pub(super) enum By {
     Rank,
     Score,
     Name,
@@ -17,7 +17,7 @@ pub enum By {
 
 /// The members between two bounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Interval<'a> {
+pub(super) enum Interval<'a> {
     /// Two inclusive ranks. Negative ones count from the end.
     Ranks(i64, i64),
     Between(Cut<'a>, Cut<'a>),
@@ -25,7 +25,7 @@ pub enum Interval<'a> {
 
 /// A position between two members.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Cut<'a> {
+pub(super) enum Cut<'a> {
     Start,
     Score { score: f64, is_after: bool },
     Name { name: &'a [u8], is_after: bool },
@@ -33,7 +33,7 @@ pub enum Cut<'a> {
 }
 
 impl<'a> Interval<'a> {
-    pub fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Interval<'a>, Fail> {
+    pub(super) fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Interval<'a>, Fail> {
         let (cuts, error) = match by {
             By::Rank => return Ok(Interval::Ranks(options::int(min)?, options::int(max)?)),
             By::Score => (Cut::score(min, false).zip(Cut::score(max, true)), "ERR min or max is not a float"),
@@ -46,7 +46,7 @@ impl<'a> Interval<'a> {
     }
 
     /// The ranks of the members in the interval. With `is_reversed`, bounds that are ranks count from the highest score.
-    pub fn ranks(self, set: Collection<'_>, is_reversed: bool) -> Range<usize> {
+    pub(super) fn ranks(self, set: Collection<'_>, is_reversed: bool) -> Range<usize> {
         match self {
             Interval::Ranks(start, stop) => {
                 let (len, ranks) = (set.len(), options::ranks(set.len(), start, stop));
@@ -113,16 +113,16 @@ fn count_below_name(set: Collection<'_>, name: &[u8], or_equal: bool) -> usize {
 
 /// The option `LIMIT`. A negative offset selects nothing, a negative count all the rest.
 #[derive(Clone, Copy, Debug)]
-pub struct Limit {
+pub(super) struct Limit {
     pub offset: i64,
     pub count: i64,
 }
 
 impl Limit {
-    pub const NONE: Limit = Limit { offset: 0, count: -1 };
+    pub(super) const NONE: Limit = Limit { offset: 0, count: -1 };
 
     /// The ranks that the limit selects. With `is_reversed` it counts from their end.
-    pub fn apply(self, ranks: Range<usize>, is_reversed: bool) -> Range<usize> {
+    pub(super) fn apply(self, ranks: Range<usize>, is_reversed: bool) -> Range<usize> {
         let at_most = |number: i64, max: usize| usize::try_from(number).map_or(max, |number| number.min(max));
         let skipped = at_most(self.offset, ranks.len());
         let count = at_most(self.count, ranks.len() - skipped);

@@ -13,18 +13,18 @@ use crate::{
     },
 };
 
-pub fn zcard(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zcard(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(keys.read(&args[1], DataType::SortedSet)?.view().len() as i64);
     Ok(())
 }
 
-pub fn zscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let found = keys.read(&args[1], DataType::SortedSet)?;
     score_or_nil(reply, found.view().get(&args[2]).map(|member| member.score));
     Ok(())
 }
 
-pub fn zmscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zmscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let found = keys.read(&args[1], DataType::SortedSet)?;
     let set = found.view();
     reply.array(args.len() - 2);
@@ -34,11 +34,11 @@ pub fn zmscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-pub fn zrank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     rank(keys, args, reply, false)
 }
 
-pub fn zrevrank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrevrank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     rank(keys, args, reply, true)
 }
 
@@ -65,7 +65,7 @@ fn rank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, is_rever
     Ok(())
 }
 
-pub fn zrem(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrem(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut editor = keys.edit(&args[1], DataType::SortedSet)?;
     let removed = editor.remove_all(args.from(2).iter());
     if removed > 0 {
@@ -75,10 +75,10 @@ pub fn zrem(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
     Ok(())
 }
 
-pub fn zscan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zscan(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     elements::scan(keys, args, reply, DataType::SortedSet)
 }
 
-pub fn zrandmember(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrandmember(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     elements::random(keys, args, reply, DataType::SortedSet)
 }

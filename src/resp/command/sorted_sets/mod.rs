@@ -13,7 +13,7 @@ use super::{
     row::{Command, Run, commands},
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(super) const COMMANDS: &[Command] = commands! {
     "bzmpop" -5 KeySpec::Counted { at: 2, step: 1 } => Take, "sorted-set" "7.0.0" [Write Blocking Consumes] Run::Keys(pop::bzmpop), "Pops members from the first sorted set that has any, or waits for one.";
     "bzpopmax" -3 KeySpec::Range(1, -2, 1) => Take, "sorted-set" "5.0.0" [Write Blocking Fast Consumes] Run::Keys(pop::bzpopmax), "Pops the member with the highest score, or waits for one.";
     "bzpopmin" -3 KeySpec::Range(1, -2, 1) => Take, "sorted-set" "5.0.0" [Write Blocking Fast Consumes] Run::Keys(pop::bzpopmin), "Pops the member with the lowest score, or waits for one.";

@@ -11,7 +11,7 @@ use crate::{
 
 /// What a reply has for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
+pub(crate) enum Layout {
     /// The name.
     Names,
     /// The name, then the score.
@@ -22,7 +22,7 @@ pub enum Layout {
 
 impl Layout {
     /// The layout for a command that has the option `WITHSCORES`.
-    pub fn of(with_scores: bool, proto: Proto) -> Layout {
+    pub(crate) fn of(with_scores: bool, proto: Proto) -> Layout {
         match (with_scores, proto) {
             (false, _) => Layout::Names,
             (true, Proto::Two) => Layout::Flat,
@@ -31,12 +31,12 @@ impl Layout {
     }
 
     /// Begins an array of `count` members.
-    pub fn begin(self, reply: &mut Reply<'_>, count: usize) {
+    pub(crate) fn begin(self, reply: &mut Reply<'_>, count: usize) {
         reply.array(if self == Layout::Flat { 2 * count } else { count });
     }
 
     /// Writes members into an array that has begun.
-    pub fn write<'a>(self, reply: &mut Reply<'_>, members: impl IntoIterator<Item = Element<'a>>) {
+    pub(crate) fn write<'a>(self, reply: &mut Reply<'_>, members: impl IntoIterator<Item = Element<'a>>) {
         for member in members {
             if reply.is_full() {
                 break;
@@ -52,7 +52,7 @@ impl Layout {
     }
 }
 
-pub fn score_or_nil(reply: &mut Reply<'_>, score: Option<f64>) {
+pub(crate) fn score_or_nil(reply: &mut Reply<'_>, score: Option<f64>) {
     match score {
         Some(score) => reply.double(score),
         None => reply.nil(),
@@ -60,7 +60,7 @@ pub fn score_or_nil(reply: &mut Reply<'_>, score: Option<f64>) {
 }
 
 /// Replaces a key of any type with distinct members, and replies with their number. Without any, it deletes the key.
-pub fn store<'a>(
+pub(crate) fn store<'a>(
     keys: &mut Keys<'_, '_>,
     event: &'static str,
     key: &[u8],

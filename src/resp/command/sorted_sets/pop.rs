@@ -19,30 +19,30 @@ enum End {
     Max,
 }
 
-pub fn zpopmin(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zpopmin(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     pop_counted(keys, args, reply, End::Min)
 }
 
-pub fn zpopmax(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zpopmax(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     pop_counted(keys, args, reply, End::Max)
 }
 
-pub fn bzpopmin(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn bzpopmin(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     pop_or_block(keys, args, reply, End::Min)
 }
 
-pub fn bzpopmax(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn bzpopmax(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     pop_or_block(keys, args, reply, End::Max)
 }
 
-pub fn zmpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zmpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if !MultiPop::parse(args, 1)?.run(keys, args, reply)? {
         reply.nil_array();
     }
     Ok(())
 }
 
-pub fn bzmpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn bzmpop(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let request = MultiPop::parse(args, 2)?;
     let timeout = options::timeout(&args[1])?;
     if request.run(keys, args, reply)? { Ok(()) } else { block(keys, request.key_args, timeout, reply) }

@@ -89,27 +89,27 @@ impl<'a> Query<'a> {
     }
 }
 
-pub fn zrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     list(keys, args, reply, Form::General)
 }
 
-pub fn zrevrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrevrange(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     list(keys, args, reply, Form::Reversed(By::Rank))
 }
 
-pub fn zrangebyscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrangebyscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     list(keys, args, reply, Form::Forward(By::Score))
 }
 
-pub fn zrevrangebyscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrevrangebyscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     list(keys, args, reply, Form::Reversed(By::Score))
 }
 
-pub fn zrangebylex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrangebylex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     list(keys, args, reply, Form::Forward(By::Name))
 }
 
-pub fn zrevrangebylex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrevrangebylex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     list(keys, args, reply, Form::Reversed(By::Name))
 }
 
@@ -129,7 +129,7 @@ fn list(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, form: Fo
     Ok(())
 }
 
-pub fn zrangestore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zrangestore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let words = args.from(3);
     let query = Query::parse(&words, Form::Store)?;
     let found = keys.read(&args[2], DataType::SortedSet)?;
@@ -137,11 +137,11 @@ pub fn zrangestore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_
     output::store(keys, "zrangestore", &args[1], set.range(query.ranks(set)), reply)
 }
 
-pub fn zcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     count(keys, args, reply, By::Score)
 }
 
-pub fn zlexcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zlexcount(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     count(keys, args, reply, By::Name)
 }
 
@@ -152,15 +152,15 @@ fn count(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, by: By)
     Ok(())
 }
 
-pub fn zremrangebyrank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zremrangebyrank(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     remove(keys, args, reply, By::Rank, "zremrangebyrank")
 }
 
-pub fn zremrangebyscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zremrangebyscore(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     remove(keys, args, reply, By::Score, "zremrangebyscore")
 }
 
-pub fn zremrangebylex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn zremrangebylex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     remove(keys, args, reply, By::Name, "zremrangebylex")
 }
 

@@ -26,7 +26,7 @@ const STILL_NEEDED: i64 = 2;
 
 /// What happens if a group still needs an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum References {
+pub(super) enum References {
     /// The entry is deleted, but stays pending in the group.
     #[default]
     Keep,
@@ -37,7 +37,7 @@ pub enum References {
 }
 
 impl References {
-    pub fn of(word: &[u8]) -> Option<References> {
+    pub(super) fn of(word: &[u8]) -> Option<References> {
         let names =
             [("KEEPREF", References::Keep), ("DELREF", References::Delete), ("ACKED", References::Respect)];
         names.into_iter().find_map(|(name, references)| is(word, name).then_some(references))
@@ -45,7 +45,7 @@ impl References {
 }
 
 /// Removes the entries with these ranks, and writes the header that counts them.
-pub fn remove(editor: &mut Editor<'_>, ranks: std::ops::Range<usize>, header: Header) {
+pub(super) fn remove(editor: &mut Editor<'_>, ranks: std::ops::Range<usize>, header: Header) {
     // A stream from a file may have no header yet. Without any record its key would be deleted.
     if ranks.len() == editor.view().len() {
         editor.insert_record(Record::Header(header));
@@ -54,16 +54,16 @@ pub fn remove(editor: &mut Editor<'_>, ranks: std::ops::Range<usize>, header: He
     editor.insert_record(Record::Header(header));
 }
 
-pub fn without(header: Header, count: usize) -> Header {
+pub(super) fn without(header: Header, count: usize) -> Header {
     Header { removed: header.removed.saturating_add(count as u64), ..header }
 }
 
 /// Whether a group has yet to read or to acknowledge this id.
-pub fn is_needed(stream: &Stream<'_>, id: StreamId) -> bool {
+pub(super) fn is_needed(stream: &Stream<'_>, id: StreamId) -> bool {
     stream.groups().any(|group| id > group.last_id || stream.pending(group.name, id).is_some())
 }
 
-pub fn acknowledge_everywhere(editor: &mut Editor<'_>, id: StreamId) {
+pub(super) fn acknowledge_everywhere(editor: &mut Editor<'_>, id: StreamId) {
     let groups: Vec<_> = stream_of(editor.view()).groups().map(|group| group.name.to_vec()).collect();
     groups.iter().for_each(|group| _ = acknowledge(editor, group, id));
 }
@@ -110,14 +110,19 @@ fn delete_all(
     Ok(outcomes)
 }
 
-pub fn xdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xdel(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let outcomes = delete_all(keys, &args[1], None, (args.from(2), References::Keep))?;
     reply.int(outcomes.into_iter().filter(|outcome| *outcome == DELETED).count() as i64);
     Ok(())
 }
 
 /// `XDELEX`, or with a group `XACKDEL`.
-pub fn xdelex(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has_group: bool) -> Done {
+pub(super) fn xdelex(
+    keys: &mut Keys<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    has_group: bool,
+) -> Done {
     keys.edit(&args[1], DataType::Stream)?;
     let (mut rest, mut ids, mut references) = (args.from(2 + usize::from(has_group)), None, None);
     while let Some(word) = rest.get(0) {

@@ -207,7 +207,7 @@ impl NewId {
     }
 }
 
-pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, at) = Options::parse(args, true)?;
     let wanted = args.get(at).map(NewId::parse).transpose()?;
     options.check(true, keys.tx.is_import())?;
@@ -243,7 +243,7 @@ pub fn xadd(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
     Ok(())
 }
 
-pub fn xtrim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xtrim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (options, _) = Options::parse(args, false)?;
     options.check(false, keys.tx.is_import())?;
     let trimmed = options.trim(&mut keys.edit(&args[1], DataType::Stream)?);
@@ -254,7 +254,7 @@ pub fn xtrim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     Ok(())
 }
 
-pub fn xsetid(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xsetid(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let too_low =
         |than: &str| Err(Fail::Text(format!("ERR The ID specified in XSETID is smaller than {than}").into()));
     let (last_id, mut added, mut deleted) = (id::strict(&args[2])?, None, StreamId::MIN);

@@ -29,7 +29,7 @@ fn format_name(name: &[u8]) -> String {
 }
 
 /// The error for a stream without this group.
-pub fn no_group(key: &[u8], group: &[u8]) -> Fail {
+pub(super) fn no_group(key: &[u8], group: &[u8]) -> Fail {
     Fail::Text(
         format!(
             "NOGROUP No such consumer group '{}' for key name '{}'",
@@ -41,7 +41,7 @@ pub fn no_group(key: &[u8], group: &[u8]) -> Fail {
 }
 
 /// The error for an absent key or group, where the command does not distinguish them.
-pub fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Fail {
+pub(super) fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Fail {
     Fail::Text(
         format!(
             "NOGROUP No such key '{}' or consumer group '{}'{more}",
@@ -54,14 +54,14 @@ pub fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Fail {
 
 /// Counts the entries up to an id without reading them. Deleted entries can make that impossible.
 #[derive(Clone, Copy, Debug)]
-pub struct Counter {
+pub(super) struct Counter {
     header: Header,
     first: Option<StreamId>,
     added: u64,
 }
 
 impl Counter {
-    pub fn of(stream: &Stream<'_>) -> Counter {
+    pub(super) fn of(stream: &Stream<'_>) -> Counter {
         Counter { header: stream.header(), first: stream.id_at(0), added: stream.added() }
     }
 
@@ -90,14 +90,14 @@ impl Counter {
     }
 
     /// Moves a group over its next entry.
-    pub fn advance(&self, group: &mut Group<'_>, id: StreamId) {
+    pub(super) fn advance(&self, group: &mut Group<'_>, id: StreamId) {
         group.entries_read =
             self.exact(group, group.last_id).map(|read| read.saturating_add(1)).or_else(|| self.up_to(id));
         group.last_id = id;
     }
 
     /// The number of entries that a group has not read.
-    pub fn lag(&self, group: &Group<'_>) -> Option<i64> {
+    pub(super) fn lag(&self, group: &Group<'_>) -> Option<i64> {
         let read = match self.first {
             None => Some(self.added),
             Some(_) => self.exact(group, group.last_id).or_else(|| self.up_to(group.last_id)),
@@ -107,7 +107,12 @@ impl Counter {
 }
 
 /// Returns the consumer, marked as seen now, and whether it is new.
-pub fn seen<'a>(stream: &Stream<'_>, group: &'a [u8], name: &'a [u8], now: u64) -> (Consumer<'a>, bool) {
+pub(super) fn seen<'a>(
+    stream: &Stream<'_>,
+    group: &'a [u8],
+    name: &'a [u8],
+    now: u64,
+) -> (Consumer<'a>, bool) {
     let known = stream.consumer(group, name);
     (
         Consumer { group, name, seen_at: now, active_at: known.and_then(|known| known.active_at) },
@@ -136,11 +141,11 @@ fn action(args: Args<'_>) -> Option<Action> {
     }
 }
 
-pub fn takes(args: Args<'_>) -> bool {
+pub(super) fn takes(args: Args<'_>) -> bool {
     action(args).is_some()
 }
 
-pub fn xgroup(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xgroup(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let Some(action) = action(args) else { return other_subcommand("XGROUP", args, reply) };
     let (creates_key, entries_read) = options(args, action)?;
     let (key, name, now) = (&args[2], &args[3], keys.now().0);
@@ -223,7 +228,7 @@ fn destroy(editor: &mut Editor<'_>, name: &[u8], header: Header) {
 }
 
 /// Removes a pending entry. Returns whether there was one.
-pub fn acknowledge(editor: &mut Editor<'_>, group: &[u8], id: StreamId) -> bool {
+pub(super) fn acknowledge(editor: &mut Editor<'_>, group: &[u8], id: StreamId) -> bool {
     editor.remove_record(Record::Pending(Pending {
         group,
         id,

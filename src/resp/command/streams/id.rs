@@ -8,14 +8,14 @@ use crate::{
     resp::{fail::Fail, wire::reply::Reply},
 };
 
-pub const INVALID: Fail = Fail::text("ERR Invalid stream ID specified as stream command argument");
+pub(super) const INVALID: Fail = Fail::text("ERR Invalid stream ID specified as stream command argument");
 
 /// Views a collection as a stream. Its type must have been checked.
-pub fn stream_of(collection: Collection<'_>) -> Stream<'_> {
+pub(super) fn stream_of(collection: Collection<'_>) -> Stream<'_> {
     collection.stream().expect("the key was opened as a stream")
 }
 
-pub fn number(digits: &[u8]) -> Result<u64, Fail> {
+pub(super) fn number(digits: &[u8]) -> Result<u64, Fail> {
     std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(INVALID)
 }
 
@@ -27,12 +27,12 @@ fn parse(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
 }
 
 /// Parses `MILLIS-SEQ`, or `MILLIS`.
-pub fn strict(word: &[u8]) -> Result<StreamId, Fail> {
+pub(super) fn strict(word: &[u8]) -> Result<StreamId, Fail> {
     parse(word, 0)
 }
 
 /// Parses `MILLIS-SEQ`, `MILLIS`, or `-` or `+` for the lowest and the highest id.
-pub fn loose(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
+pub(super) fn loose(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
     match word {
         b"-" => Ok(StreamId::MIN),
         b"+" => Ok(StreamId::MAX),
@@ -41,7 +41,7 @@ pub fn loose(word: &[u8], missing_seq: u64) -> Result<StreamId, Fail> {
 }
 
 /// Parses the first id of an interval. A leading `(` excludes it.
-pub fn first(word: &[u8]) -> Result<StreamId, Fail> {
+pub(super) fn first(word: &[u8]) -> Result<StreamId, Fail> {
     match word.strip_prefix(b"(") {
         Some(id) => parse(id, 0)?.next().ok_or(Fail::text("ERR invalid start ID for the interval")),
         None => loose(word, 0),
@@ -49,14 +49,14 @@ pub fn first(word: &[u8]) -> Result<StreamId, Fail> {
 }
 
 /// Parses the last id of an interval.
-pub fn last(word: &[u8]) -> Result<StreamId, Fail> {
+pub(super) fn last(word: &[u8]) -> Result<StreamId, Fail> {
     match word.strip_prefix(b"(") {
         Some(id) => parse(id, u64::MAX)?.previous().ok_or(Fail::text("ERR invalid end ID for the interval")),
         None => loose(word, u64::MAX),
     }
 }
 
-pub fn write_id(id: StreamId, reply: &mut Reply<'_>) {
+pub(super) fn write_id(id: StreamId, reply: &mut Reply<'_>) {
     let (mut text, mut len) = ([b'-'; 42], 0);
     for part in [id.millis, id.seq] {
         let digits = &mut itoa::Buffer::new();
@@ -67,7 +67,7 @@ pub fn write_id(id: StreamId, reply: &mut Reply<'_>) {
     reply.bulk(&text[..len - 1]);
 }
 
-pub fn write_entry((id, fields): (StreamId, Fields<'_>), reply: &mut Reply<'_>) {
+pub(super) fn write_entry((id, fields): (StreamId, Fields<'_>), reply: &mut Reply<'_>) {
     if reply.is_full() {
         return;
     }

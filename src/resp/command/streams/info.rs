@@ -27,12 +27,12 @@ use crate::{
 const FULL_COUNT: usize = 10;
 
 /// Whether the subcommand is known, and has the right number of arguments.
-pub fn takes(args: Args<'_>) -> bool {
+pub(super) fn takes(args: Args<'_>) -> bool {
     let (word, len) = (&args[1], args.len());
     is(word, "STREAM") && len >= 3 || is(word, "GROUPS") && len == 3 || is(word, "CONSUMERS") && len == 4
 }
 
-pub fn xinfo(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xinfo(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let word = &args[1];
     if !takes(args) {
         return other_subcommand("XINFO", args, reply);

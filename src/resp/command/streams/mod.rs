@@ -33,7 +33,7 @@ use crate::resp::{
     },
 };
 
-pub const COMMANDS: &[Command] = commands! {
+pub(crate) const COMMANDS: &[Command] = commands! {
     "xack" -4 ONE_KEY => Update, "stream" "5.0.0" [Write Fast Consumes] Run::Keys(pending::xack), "Acknowledges entries that a group has delivered.";
     "xackdel" -6 ONE_KEY => Remove, "stream" "8.2.0" [Write Fast Consumes] Run::Keys(|k, a, r| deleting::xdelex(k, a, r, true)), "Acknowledges entries, and deletes them.";
     "xadd" -5 ONE_KEY => Update, "stream" "5.0.0" [Write DenyOom Fast] Run::Keys(entries::xadd), "Appends an entry, and may trim the stream.";
@@ -55,7 +55,7 @@ pub const COMMANDS: &[Command] = commands! {
 };
 
 /// Refuses a wrong subcommand before it is queued, so that its transaction writes nothing.
-pub fn check_subcommand(command: &Command, args: Args<'_>) -> Done {
+pub(crate) fn check_subcommand(command: &Command, args: Args<'_>) -> Done {
     match command.name {
         "xgroup" if !groups::takes(args) => {
             other_subcommand("XGROUP", args, &mut Reply::new(&mut Vec::new(), Proto::Two))

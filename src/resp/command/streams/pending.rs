@@ -28,9 +28,9 @@ use crate::{
 const ATTEMPTS_EACH: usize = 10;
 
 /// The highest delivery count, because replies have signed numbers. `XNACK FATAL` sets it.
-pub const DELIVERIES_MAX: u64 = i64::MAX as u64;
+pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
-pub fn xack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut editor = keys.edit(&args[1], DataType::Stream)?;
     let has_group = stream_of(editor.view()).group(&args[2]).is_some();
     let ids = args.from(3).iter().filter(|_| has_group).map(id::strict).collect::<Result<Vec<_>, _>>()?;
@@ -39,7 +39,7 @@ pub fn xack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> D
 }
 
 /// A released entry has no consumer, and counts as delivered at time 0.
-pub fn xnack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xnack(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let mut editor = keys.edit(&args[1], DataType::Stream)?;
     let group = group_of(&stream_of(editor.view()), args)?.name;
     let recount: fn(u64) -> u64 = match &args[3] {
@@ -97,7 +97,7 @@ fn group_of<'a>(stream: &Stream<'_>, args: Args<'a>) -> Result<Group<'a>, Fail> 
     Ok(Group { name, last_id, entries_read })
 }
 
-pub fn xpending(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xpending(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     if args.len() == 3 {
         let found = keys.read(&args[1], DataType::Stream)?;
         let stream = stream_of(found.view());
@@ -236,7 +236,7 @@ fn integer(word: &[u8], what: &str, command: &str) -> Result<i64, Fail> {
         .ok_or_else(|| Fail::Text(format!("ERR Invalid {what} argument for {command}").into()))
 }
 
-pub fn xclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let (now, mut editor) = (keys.now().0, keys.edit(&args[1], DataType::Stream)?);
     let stream = stream_of(editor.view());
     let (group, mut claim) = (group_of(&stream, args)?, Claim::new(&stream, args, 0, now)?);
@@ -273,7 +273,7 @@ pub fn xclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) ->
     claim.finish(keys, &args[1])
 }
 
-pub fn xautoclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xautoclaim(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     let idle_min = integer(&args[4], "min-idle-time", "XAUTOCLAIM")?.max(0) as u64;
     let (first, mut count, mut only_ids, mut words) = (id::first(&args[5])?, 100, false, Words::new(args, 6));
     while let Some(word) = words.next() {

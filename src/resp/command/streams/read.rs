@@ -30,12 +30,17 @@ use crate::{
 /// One reply of `XREADGROUP` has at most this many entries of a stream, so that it does not hold up other clients.
 const DELIVERED_MAX: usize = 100_000;
 
-pub fn xlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
+pub(super) fn xlen(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Done {
     reply.int(stream_of(keys.read(&args[1], DataType::Stream)?.view()).len() as i64);
     Ok(())
 }
 
-pub fn range(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, is_reversed: bool) -> Done {
+pub(super) fn range(
+    keys: &mut Keys<'_, '_>,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    is_reversed: bool,
+) -> Done {
     let (first, last) = if is_reversed { (3, 2) } else { (2, 3) };
     let (first, last) = (id::first(&args[first])?, id::last(&args[last])?);
     let (mut words, mut count) = (Words::new(args, 4), usize::MAX);
@@ -62,7 +67,7 @@ pub fn range(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, is_
 }
 
 /// The arguments of `XREAD` or `XREADGROUP` that are keys; none if they are malformed.
-pub fn keys_at(args: Args<'_>) -> Range<usize> {
+pub(super) fn keys_at(args: Args<'_>) -> Range<usize> {
     Request::parse(args, args[0].len() > "xread".len()).map_or(0..0, |request| request.keys)
 }
 
@@ -196,7 +201,7 @@ impl<'a> Request<'a> {
     }
 }
 
-pub fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has_group: bool) -> Done {
+pub(super) fn xread(keys: &mut Keys<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>, has_group: bool) -> Done {
     let request = Request::parse(args, has_group)?;
     let names = args.range(request.keys.start, request.keys.end);
     let has_waited = keys.session.blocking != Blocking::No && !keys.is_shared();

@@ -4,8 +4,8 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use super::{Connection, refusals::refuse_broken, send::SEND_FROM};
 use crate::{
+    error::VALUE_SETTING,
     net::budget::Share,
-    node::error::VALUE_SETTING,
     resp::{
         client::Blocking,
         command::{control::Control, row::Waits, table::find},
@@ -101,7 +101,7 @@ impl Connection {
                 && self.session.queue.is_none()
                 && let Some(command) = self.shared.redis_conf.renames.resolve(&args[0]).and_then(find)
                 && let Some(values) = command.values
-                && is_slow_to_compress(args, self.shared.node.settings())
+                && is_slow_to_compress(args, self.shared.node.storage().settings())
             {
                 break Pause::Compress(values);
             }

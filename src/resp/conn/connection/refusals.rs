@@ -42,7 +42,7 @@ impl Connection {
 }
 
 /// Writes the reply to bytes that are not a request.
-pub fn refuse_broken(broken: &Broken, out: &mut Vec<u8>) {
+pub(crate) fn refuse_broken(broken: &Broken, out: &mut Vec<u8>) {
     match broken {
         Broken::Http => out.extend_from_slice(wrong_door().as_bytes()),
         broken => Reply::new(out, Proto::Two).error(&format!("ERR {broken}")),
@@ -50,7 +50,7 @@ pub fn refuse_broken(broken: &Broken, out: &mut Vec<u8>) {
 }
 
 /// Refuses a client with this reply.
-pub async fn turn_away(mut stream: Stream, text: &[u8]) {
+pub(crate) async fn turn_away(mut stream: Stream, text: &[u8]) {
     // The connection ends even if this fails.
     send_all(&mut stream, text, Duration::from_secs(1)).await.ok();
 }

@@ -44,7 +44,7 @@ impl Connection {
     /// `READONLY`.
     async fn release(&mut self) -> bool {
         let Connection { outbox, shared, group_commit, session, via, stream, .. } = self;
-        let is_deposed = || *via != Via::RedisPort && shared.node.role() != Role::Primary;
+        let is_deposed = || *via != Via::RedisPort && shared.node.log().role() != Role::Primary;
         let may_go_on = !is_deposed() && outbox.release(shared, group_commit, session.proto).await;
         if !may_go_on {
             if is_deposed() {
@@ -125,7 +125,7 @@ impl Connection {
         tickets.retain(Ticket::trusts_close);
         if backlog.is_none() && !tickets.is_empty() {
             // No later request of this client would commit the deletes.
-            shared.node.request(Redelivery::settle(&shared.node, tickets));
+            shared.node.log().request(Redelivery::settle(&shared.node, tickets));
         }
     }
 

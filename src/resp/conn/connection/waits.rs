@@ -37,7 +37,7 @@ impl Connection {
         if node.access().holds_requests() && !self.shared.is_sentinel {
             Box::pin(node.access().hold_request()).await;
         }
-        if !self.shared.is_sentinel && node.replication().leader_lease().is_running() {
+        if !self.shared.is_sentinel && node.log().replication().leader_lease().is_running() {
             self.session.client.expects_primary.store(true, Ordering::Relaxed);
             if !node.log().has_lease() {
                 tokio::select! {

@@ -20,7 +20,7 @@ impl Direct {
 async fn the_rate_limit_applies_to_a_client_with_all_permissions_but_not_to_its_handshake() {
     let mut direct = Direct::open().await;
     direct.run(["GET", "a"]);
-    direct.shared.node.set_rate_limit(Some(1));
+    direct.shared.node.access().set_rate_limit(Some(1));
     assert!((0..100).any(|_| direct.reply("GET a").contains("requests per second")));
     direct.run(["HELLO"]);
 }
@@ -44,7 +44,7 @@ async fn a_refusal_has_the_code_of_its_context_and_is_logged() {
         let checked = check_in(context, shared, session, request);
         assert!(matches!(&checked, Err(Fail::Text(found)) if found.starts_with(text)), "{line}: {checked:?}");
         let mut log = Vec::new();
-        shared.acl_log.write(1, shared.node.now(), &mut Reply::new(&mut log, session.proto));
+        shared.acl_log.write(1, shared.node.storage().now(), &mut Reply::new(&mut log, session.proto));
         let log = String::from_utf8(log).unwrap();
         let field = |name| log.lines().skip_while(|line| *line != name).nth(2).unwrap();
         assert_eq!(["reason", "context", "object"].map(field), logged);

@@ -30,12 +30,12 @@ pub(super) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    pub fn new(text: &'a [u8], pattern: &'a [u8], guard: &'a Guard) -> Matcher<'a> {
+    pub(super) fn new(text: &'a [u8], pattern: &'a [u8], guard: &'a Guard) -> Matcher<'a> {
         Matcher { text, pattern, guard, captures: Vec::new() }
     }
 
     /// The end of a match that begins at `at`.
-    pub fn match_at(&mut self, at: usize) -> Result<Option<usize>> {
+    pub(super) fn match_at(&mut self, at: usize) -> Result<Option<usize>> {
         self.captures.clear();
         self.rest(at, self.pattern, 0)
     }

@@ -32,7 +32,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub fn reset(&self) {
+    pub(super) fn reset(&self) {
         self.json.take();
         self.random.take();
     }

@@ -2,7 +2,7 @@
 
 use super::shards::Shard;
 use crate::{
-    config::units::show_bytes,
+    settings::units::show_bytes,
     tool::{
         import::{
             connection::Trouble,
@@ -32,7 +32,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub fn of(shard: &mut Shard) -> Result<Backlog, Trouble> {
+    pub(super) fn of(shard: &mut Shard) -> Result<Backlog, Trouble> {
         Ok(Backlog::parse(&shard.connection()?.text("INFO", "default")?))
     }
 
@@ -60,7 +60,7 @@ impl Backlog {
     }
 
     /// Advice on how to enlarge the backlog safely, using at most half of the free memory.
-    pub fn advice(&self) -> String {
+    pub(super) fn advice(&self) -> String {
         let fitting = (self.filled + self.free / 2).min(ADVISED_MAX.max(2 * self.size)) / MIB;
         match fitting * MIB >= 2 * self.size {
             true => format!("it has room for `CONFIG SET repl-backlog-size {fitting}mb`"),
@@ -71,7 +71,7 @@ impl Backlog {
     }
 
     /// Refuses to make the source create a backlog that does not fit.
-    pub fn check(&self, name: &str) -> Result<(), Trouble> {
+    pub(super) fn check(&self, name: &str) -> Result<(), Trouble> {
         let (size, is_new) = (show_bytes(self.size), !self.is_active && self.limit > 0);
         if is_new && self.size > self.size_max() {
             let smaller = Some(self.size_max() / 2).filter(|smaller| *smaller >= SIZE_MIN);

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{
     sets::Sets,
@@ -17,7 +17,7 @@ use super::{
     verify::{Comparison, Direction, Keys, Verified, select},
 };
 use crate::{
-    node::text::decode64,
+    text::decode64,
     tool::import::{connection::Trouble, name::format_name},
 };
 
@@ -42,7 +42,11 @@ pub(super) struct Compared {
 
 impl Busy {
     /// Connects, and measures the keys. That need not wait for the fence.
-    pub fn prepare(source: &Source, sets: &Sets, verified: Option<&Verified>) -> Result<Busy, Trouble> {
+    pub(super) fn prepare(
+        source: &Source,
+        sets: &Sets,
+        verified: Option<&Verified>,
+    ) -> Result<Busy, Trouble> {
         let (mut source, mut sets, mut sized) = (source.reopen()?, sets.fork(), Vec::new());
         sets.retrying(|_| Ok(()))?;
         let busy = Vec::from_iter(verified.iter().flat_map(|verified| &verified.busy));
@@ -50,8 +54,9 @@ impl Busy {
             let db = of_db[0].0;
             for shard in &mut source.shards {
                 let keys = of_db.iter().filter_map(|(_, key)| decode64(key));
-                let keys =
-                    Keys::from_iter(keys.filter(|key| shard.slots.has(emberkeep_client::slot_of(key))));
+                let keys = Keys::from_iter(
+                    keys.filter(|key| shard.slots.has(emberkeep_client::internal::slot_of(key))),
+                );
                 let connection = select(shard.connection()?, db)?;
                 keys.iter().for_each(|key| connection.stage(&[b"MEMORY", b"USAGE", key]));
                 let bytes = |reply| if let Reply::Int(bytes) = reply { bytes.unsigned_abs() } else { 0 };
@@ -65,7 +70,7 @@ impl Busy {
 
     /// # Errors
     /// `Fatal` also for a difference.
-    pub fn compare(mut self, within: Duration) -> Result<Compared, Trouble> {
+    pub(super) fn compare(mut self, within: Duration) -> Result<Compared, Trouble> {
         let (deadline, groups, (tell, told)) =
             (Instant::now() + within, self.groups.clone(), mpsc::channel());
         thread::spawn(move || {

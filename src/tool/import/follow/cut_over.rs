@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::peer::nonce;
+use emberkeep_client::internal::peer::nonce;
 
 use super::{
     busy::{Busy, Compared},
@@ -24,8 +24,8 @@ use super::{
     verify::{self, STALL_MAX, Verified, catch_up},
 };
 use crate::{
-    config::units::show_span,
     node::import_mode::{ATTEMPT, ImportState},
+    settings::units::show_span,
     tool::{
         import::{connection::Trouble, interrupt::at_signal},
         progress::say,

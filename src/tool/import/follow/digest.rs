@@ -2,8 +2,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use emberkeep_client::resp::Value as Reply;
-use emberkeep_storage::limits::DEADLINE_MAX;
+use emberkeep_client::internal::resp::Value as Reply;
+use emberkeep_storage::internal::limits::DEADLINE_MAX;
 
 use crate::{
     node::skew::Skew,
@@ -35,7 +35,7 @@ pub(super) struct Digest {
 
 impl Digest {
     /// How the key on the target differs from this one on the source.
-    pub fn difference(&self, target: &Digest) -> Option<Difference> {
+    pub(super) fn difference(&self, target: &Digest) -> Option<Difference> {
         // A new primary reports deadlines by its own clock.
         let is_far =
             |(own, other): (i64, i64)| u128::from(own.abs_diff(other)) > Skew::BETWEEN_NODES_MAX.as_millis();

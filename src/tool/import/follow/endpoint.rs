@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use emberkeep_client::Address as Place;
+use emberkeep_client::internal::Address as Place;
 use serde::{Deserialize, Serialize};
 
 use crate::tool::import::address::Address;
@@ -16,7 +16,7 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     /// Whether both name one port of one host.
-    pub fn is(&self, other: impl Into<Endpoint>) -> bool {
+    pub(crate) fn is(&self, other: impl Into<Endpoint>) -> bool {
         let other = other.into();
         let overlap = || {
             let (own, others) = (self.resolve(), other.resolve());

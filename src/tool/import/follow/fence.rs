@@ -4,7 +4,7 @@
 //!
 //! Not here: the proof that the fence has held (`fence_proof`).
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// The number of the node's fence, if it has one.
-    pub fn fence(&self) -> Option<u32> {
+    pub(super) fn fence(&self) -> Option<u32> {
         let [replicas, lag] = &self.now.values;
         replicas.parse().ok().filter(|replicas| *replicas >= FIRST && lag != "0")
     }
@@ -139,7 +139,7 @@ pub(crate) struct Fence {
 
 impl Fence {
     /// Changes nothing on the nodes yet.
-    pub fn prepare(seed: &Seed, nodes: &[Address], sets: &mut Sets) -> Result<Fence, Trouble> {
+    pub(crate) fn prepare(seed: &Seed, nodes: &[Address], sets: &mut Sets) -> Result<Fence, Trouble> {
         let (nodes, Noted(mut noted)) = (open_all(seed, nodes)?, Noted::in_target(sets));
         for node in &nodes {
             let now = node.now.clone();
@@ -159,7 +159,7 @@ impl Fence {
     }
 
     /// Sends the fence to all nodes, and waits for none.
-    pub fn send(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn send(&mut self) -> Result<(), Trouble> {
         let number = self.number.to_string();
         self.nodes.iter_mut().try_for_each(|node| {
             node.stage([&number, LAG]);
@@ -168,11 +168,11 @@ impl Fence {
     }
 
     /// Waits for the replies to [`send`](Self::send).
-    pub fn confirm(mut self) -> Result<(), Trouble> {
+    pub(crate) fn confirm(mut self) -> Result<(), Trouble> {
         self.nodes.iter_mut().try_for_each(Node::confirm)
     }
 
-    pub fn raise(mut self) -> Result<(), Trouble> {
+    pub(crate) fn raise(mut self) -> Result<(), Trouble> {
         self.send().and_then(|()| self.confirm())
     }
 }
@@ -191,31 +191,31 @@ pub(crate) fn raise_each(seed: &Seed, nodes: &[Endpoint], sets: &mut Sets) -> St
 pub(crate) struct Noted(pub(super) Vec<Before>);
 
 impl Noted {
-    pub fn in_target(sets: &Sets) -> Noted {
+    pub(crate) fn in_target(sets: &Sets) -> Noted {
         Noted(sets.note(NOTE).unwrap_or_default())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn has(&self, node: &Address) -> bool {
+    pub(crate) fn has(&self, node: &Address) -> bool {
         self.0.iter().any(|before| before.node.is(node))
     }
 
-    pub fn nodes(self) -> Vec<Endpoint> {
+    pub(crate) fn nodes(self) -> Vec<Endpoint> {
         self.0.into_iter().map(|before| before.node).collect()
     }
 
     /// Keeps only the given nodes.
-    pub fn among(mut self, nodes: &[Address]) -> Noted {
+    pub(crate) fn among(mut self, nodes: &[Address]) -> Noted {
         self.0.retain(|before| nodes.iter().any(|node| before.node.is(node)));
         self
     }
 
     /// Restores the parameters of each running node that is fenced. With `only`, a fence with a higher number stays.
     /// Returns whether all nodes are running.
-    pub fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<bool, Trouble> {
+    pub(crate) fn lift(&self, seed: &Seed, only: Option<u32>) -> Result<bool, Trouble> {
         let outcomes = at_once(&self.0, |before| {
             let node = seed.noted(&before.node);
             if seed.skips(&node) {
@@ -242,7 +242,7 @@ impl Noted {
     }
 
     /// How an operator lifts the fence without the target.
-    pub fn advice(&self, seed: &Seed) -> String {
+    pub(crate) fn advice(&self, seed: &Seed) -> String {
         let nodes = Vec::from_iter(self.0.iter().map(|before| seed.noted(&before.node).to_string()));
         let replicas = self.0.last().map_or(DEFAULTS[0], |before| &before.values[0]);
         format!("{}; nodes={}", by_hand(replicas), nodes.join(","))

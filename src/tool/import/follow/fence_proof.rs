@@ -1,6 +1,6 @@
 //! Proves that the fence stands now, and that it has held since the cut-over. Nothing here changes a setting of Redis.
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{
     fence::{Before, Node, Noted, open_all},

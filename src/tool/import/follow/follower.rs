@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-use emberkeep_client::{SLOTS, peer::nonce, resp::Value as Reply, slot_of};
+use emberkeep_client::internal::{SLOTS, peer::nonce, resp::Value as Reply, slot_of};
 
 use super::{
     backlog::Backlog,
@@ -22,10 +22,8 @@ use super::{
     verify,
 };
 use crate::{
-    node::{
-        DATABASES,
-        import_mode::{ATTEMPT, ImportState, STALE},
-    },
+    databases::DATABASES,
+    node::import_mode::{ATTEMPT, ImportState, STALE},
     sync::Mutex,
     tool::{
         import::{
@@ -71,7 +69,7 @@ pub(super) struct Followers {
 }
 
 impl Followers {
-    pub fn start(source: &Source, sets: &Sets, recopy: Recopy) -> Result<Followers, Trouble> {
+    pub(super) fn start(source: &Source, sets: &Sets, recopy: Recopy) -> Result<Followers, Trouble> {
         let ((stop, stopped), counts) = (mpsc::channel(), Arc::<Counts>::default());
         let links = Vec::from_iter(source.shards.iter().map(|_| LastLink::default()));
         for (number, link) in links.iter().cloned().enumerate() {
@@ -88,7 +86,7 @@ impl Followers {
     }
 
     /// Ends the links to nodes that are no longer the primaries of this source.
-    pub fn leave_old_primaries(&self, source: &Source) {
+    pub(super) fn leave_old_primaries(&self, source: &Source) {
         for (link, primary) in self.links.iter().zip(source.primaries()) {
             let link = link.lock().upgrade();
             link.iter().filter(|link| link.primary != *primary).for_each(|link| link.leave());

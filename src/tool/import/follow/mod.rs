@@ -38,7 +38,7 @@ use std::time::Duration;
 
 use self::{seed::Seed, sets::Sets, shards::Source};
 use super::{address::Address, connection::Trouble};
-use crate::node::{error::Result, import_mode::IS_STOPPED};
+use crate::{error::Result, node::import_mode::IS_STOPPED};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {

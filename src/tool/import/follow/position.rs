@@ -19,7 +19,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub fn parse(text: &str) -> Option<Position> {
+    pub(super) fn parse(text: &str) -> Option<Position> {
         let mut words = text.split(' ');
         let (history, offset, db) =
             (words.next()?.to_owned(), words.next()?.parse().ok()?, words.next()?.parse().ok()?);
@@ -59,7 +59,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    pub fn parse(info: &str) -> Head {
+    pub(crate) fn parse(info: &str) -> Head {
         let text = |name| field(info, name).unwrap_or_default().to_owned();
         Head {
             is_primary: text("role") == "master",

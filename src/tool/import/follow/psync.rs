@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::queue::Queue;
 use crate::tool::import::{
@@ -43,7 +43,11 @@ pub(super) struct Link {
 
 impl Link {
     /// Asks for the stream behind an offset of a history, or else for a dump. `head` is the primary's offset.
-    pub fn open(primary: &Address, head: u64, after: Option<(&str, u64)>) -> Result<Arc<Link>, Trouble> {
+    pub(super) fn open(
+        primary: &Address,
+        head: u64,
+        after: Option<(&str, u64)>,
+    ) -> Result<Arc<Link>, Trouble> {
         let mut connection = Connection::open("source", primary)?;
         if let Reply::Error(text) = connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
             return Err(refusal(&connection, &text));
@@ -88,7 +92,7 @@ impl Link {
     }
 
     /// Ends the link to a replaced primary, which may hang or keep its role for a while.
-    pub fn leave(&self) {
+    pub(super) fn leave(&self) {
         self.end.get_or_init(|| Trouble::Lost(format!("source {} is no longer the primary", self.primary)));
         self.socket.shutdown(Shutdown::Both).ok();
     }
@@ -98,7 +102,7 @@ impl Link {
     }
 
     /// Why the link has ended, if it has.
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub(super) fn trouble(&self) -> Option<Trouble> {
         self.end.get().map(|trouble| match trouble {
             Trouble::Lost(why) => Trouble::Lost(why.clone()),
             Trouble::Fatal(error) => Trouble::Fatal(error.clone()),

@@ -33,7 +33,7 @@ impl State {
 pub(super) struct Queue(Mutex<State>, Condvar);
 
 impl Queue {
-    pub fn push(&self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn push(&self, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
         }
@@ -49,12 +49,12 @@ impl Queue {
     }
 
     /// Closes the queue. The reader gets the remaining bytes, and then end of file.
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         self.0.lock().is_closed = true;
         self.1.notify_one();
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{
     backlog::Backlog,
@@ -18,9 +18,9 @@ use super::{
     users,
 };
 use crate::{
-    config::units::show_bytes,
     name::PRODUCT,
     node::import_mode::ImportState,
+    settings::units::show_bytes,
     tool::{
         import::{connection::Trouble, source::field},
         progress::say,

@@ -2,7 +2,7 @@
 
 use std::{io, net::IpAddr, time::Duration};
 
-use emberkeep_client::Address as Place;
+use emberkeep_client::internal::Address as Place;
 
 use super::endpoint::Endpoint;
 use crate::tool::import::{
@@ -29,7 +29,7 @@ pub(crate) struct Seed {
 impl Seed {
     /// The address of a node that another one has reported. Redis reports IP addresses, which few certificates have, so a given name
     /// of the same host comes first.
-    pub fn node(&self, host: &str, port: u16) -> Address {
+    pub(crate) fn node(&self, host: &str, port: u16) -> Address {
         let reported = Endpoint { host: host.to_owned(), port };
         let mut names = self
             .named
@@ -45,28 +45,28 @@ impl Seed {
     }
 
     /// Like [`node`](Self::node), for a node that a note in the target names.
-    pub fn noted(&self, node: &Endpoint) -> Address {
+    pub(crate) fn noted(&self, node: &Endpoint) -> Address {
         self.node(&node.host, node.port)
     }
 
     /// Like [`node`](Self::node), for a host and port in a reply. A replica without a port is a tool such as this one.
-    pub fn reported(&self, host: &str, port: &str) -> Option<Address> {
+    pub(crate) fn reported(&self, host: &str, port: &str) -> Option<Address> {
         Some(self.node(host, port.parse().ok().filter(|port| *port > 0)?))
     }
 
-    pub fn skips(&self, node: &Address) -> bool {
+    pub(crate) fn skips(&self, node: &Address) -> bool {
         self.skipped.iter().any(|skipped| Endpoint::from(skipped).is(node))
     }
 
     /// Connects to a node that may be lost, so connecting takes no longer than a reply.
-    pub fn connect(&self, node: &Address, silence_max: Duration) -> Result<Connection, Trouble> {
+    pub(crate) fn connect(&self, node: &Address, silence_max: Duration) -> Result<Connection, Trouble> {
         Connection::open_promptly(self.role, node, silence_max)
     }
 }
 
 /// Whether the host of a node refuses the connection. A timeout proves nothing.
 pub(super) fn is_stopped(node: &Address, within: Duration) -> bool {
-    emberkeep_client::Connection::to_within(&node.place().encrypted(false), within, within)
+    emberkeep_client::internal::Connection::to_within(&node.place().encrypted(false), within, within)
         .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{
     digest::texts,
@@ -69,7 +69,7 @@ fn connect(seed: &Seed, node: &Address, may_log_in: bool) -> Result<Connection, 
 
 impl Sentinels {
     /// The Sentinels of the seed. `None` unless the seed is a Sentinel that admits the tool.
-    pub fn at_seed(seed: &Seed) -> Result<Option<Sentinels>, Trouble> {
+    pub(super) fn at_seed(seed: &Seed) -> Result<Option<Sentinels>, Trouble> {
         let Ok(mut connection) = connect(seed, &seed.address, true) else { return Ok(None) };
         if !connection.text("INFO", "server").is_ok_and(|info| is_sentinel(&info)) {
             return Ok(None);
@@ -91,7 +91,7 @@ impl Sentinels {
     }
 
     /// Whether a Sentinel listens on this node.
-    pub fn watch(node: &mut Connection) -> Result<bool, Trouble> {
+    pub(super) fn watch(node: &mut Connection) -> Result<bool, Trouble> {
         Ok(match node.call(&[b"CLIENT", b"LIST", b"TYPE", b"pubsub"])? {
             Reply::Bulk(clients) => memchr::memmem::find(&clients, b" name=sentinel-").is_some(),
             _ => false,
@@ -99,7 +99,7 @@ impl Sentinels {
     }
 
     /// The Sentinels of a node that they [watch](Self::watch), from the next announcement.
-    pub fn heard_on(seed: &Seed, node: &Address) -> Result<Sentinels, Trouble> {
+    pub(super) fn heard_on(seed: &Seed, node: &Address) -> Result<Sentinels, Trouble> {
         let mut connection = seed.connect(node, HELLO_WITHIN)?;
         connection.ask(&[b"SUBSCRIBE", HELLO])?;
         let message = connection.reply()?;
@@ -113,7 +113,7 @@ impl Sentinels {
     }
 
     /// Asks all known Sentinels, and discovers further ones. The latest epoch wins, as among the Sentinels themselves.
-    pub fn ask(&mut self, seed: &Seed) -> Result<View, Trouble> {
+    pub(super) fn ask(&mut self, seed: &Seed) -> Result<View, Trouble> {
         let (mut answers, mut failure, mut asked) = (Vec::new(), None, 0);
         while asked < self.nodes.len() {
             let round = at_once(&self.nodes[asked..], |node| self.ask_one(seed, node));

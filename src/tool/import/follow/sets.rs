@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{Address as Place, resp::Value as Reply};
+use emberkeep_client::internal::{Address as Place, resp::Value as Reply};
 
 use super::position::Position;
 use crate::{
@@ -40,7 +40,7 @@ impl Set {
     }
 
     /// Sends a command. A temporary refusal becomes `Lost`, and any other one is returned as the reply.
-    pub fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
         match self.connection.call(words)? {
             Reply::Error(text) if is_temporary(&text) => {
                 Err(Trouble::Lost(format!("{} refuses: {text}", self.connection.name)))
@@ -50,32 +50,32 @@ impl Set {
     }
 
     /// Sends a subcommand of `IMPORT` that takes the id.
-    pub fn import(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
+    pub(crate) fn import(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
         self.change_mode(subcommand, &[&[self.id().as_bytes()], more].concat())
     }
 
     /// Sends a subcommand of `IMPORT`, and reads the status that it leaves.
-    pub fn change_mode(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
+    pub(crate) fn change_mode(&mut self, subcommand: &str, more: &[&[u8]]) -> Result<(), Trouble> {
         match self.call(&[&[b"IMPORT", subcommand.as_bytes()], more].concat())? {
             Reply::Error(text) => Err(self.connection.refused(&text)),
             _ => status(&mut self.connection).map(|status| self.status = status),
         }
     }
 
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         self.status.import.as_ref().map(|import| import.id.clone()).unwrap_or_default()
     }
 
-    pub fn is(&self, state: ImportState) -> bool {
+    pub(crate) fn is(&self, state: ImportState) -> bool {
         self.status.import.as_ref().is_some_and(|import| import.state == state && !import.is_stop())
     }
 
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.status.import.as_ref().is_some_and(Import::is_stop)
     }
 
     /// Checks that the clocks of both sides agree, because deadlines are copied unchanged.
-    pub fn check_clock(&mut self, other: &mut Connection) -> Result<(), Trouble> {
+    pub(crate) fn check_clock(&mut self, other: &mut Connection) -> Result<(), Trouble> {
         let skew = self.connection.time()?.skew_of(&other.time()?);
         if skew.span() <= Skew::BETWEEN_NODES_MAX {
             return Ok(());
@@ -119,7 +119,7 @@ pub(crate) struct Sets {
 }
 
 impl Sets {
-    pub fn open(role: &'static str, address: &Address) -> Result<Sets, Trouble> {
+    pub(crate) fn open(role: &'static str, address: &Address) -> Result<Sets, Trouble> {
         // A server that was never reached is not retried: the address may be wrong.
         Connection::open(role, address)?;
         let mut sets = Sets { role, nodes: vec![address.clone()], all: Vec::new(), is_broken: true };
@@ -127,12 +127,12 @@ impl Sets {
     }
 
     /// A copy for another thread, which connects at its first attempt.
-    pub fn fork(&self) -> Sets {
+    pub(crate) fn fork(&self) -> Sets {
         Sets { role: self.role, nodes: self.nodes.clone(), all: Vec::new(), is_broken: true }
     }
 
     /// Finds all sets anew.
-    pub fn reconnect(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn reconnect(&mut self) -> Result<(), Trouble> {
         let (mut found, mut missing, mut at) = (Vec::new(), Slots::all(), 0);
         let mut why = format!("a replica set of {} has no primary, or slots are moving", self.nodes[0]);
         while !missing.is_empty() {
@@ -166,7 +166,10 @@ impl Sets {
     }
 
     /// Runs `step` once. After an error, the next attempt connects again and reads the status of all sets.
-    pub fn attempt<T>(&mut self, step: impl FnOnce(&mut Sets) -> Result<T, Trouble>) -> Result<T, Trouble> {
+    pub(crate) fn attempt<T>(
+        &mut self,
+        step: impl FnOnce(&mut Sets) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
         if self.is_broken {
             self.reconnect()?;
             self.is_broken = false;
@@ -175,7 +178,7 @@ impl Sets {
     }
 
     /// Runs a step that may be repeated, through a failover.
-    pub fn retrying<T>(
+    pub(crate) fn retrying<T>(
         &mut self,
         mut step: impl FnMut(&mut Sets) -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
@@ -189,7 +192,7 @@ impl Sets {
     }
 
     /// Reads the status of all sets again.
-    pub fn refresh(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn refresh(&mut self) -> Result<(), Trouble> {
         self.all.iter_mut().try_for_each(|set| match status(&mut set.connection)? {
             status if status.is_primary && status.slots == set.status.slots => {
                 set.status = status;
@@ -199,21 +202,25 @@ impl Sets {
         })
     }
 
-    pub fn are(&self, state: ImportState) -> bool {
+    pub(crate) fn are(&self, state: ImportState) -> bool {
         self.all.iter().all(|set| set.is(state))
     }
 
     /// The import according to the first set, which decides how it ends and keeps its notes.
-    pub fn import(&self) -> Option<&Import> {
+    pub(crate) fn import(&self) -> Option<&Import> {
         self.all[0].status.import.as_ref()
     }
 
-    pub fn note<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
+    pub(crate) fn note<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
         serde_json::from_str(self.import()?.notes.get(name)?).ok()
     }
 
     /// Stores a note. `None` removes it.
-    pub fn set_note(&mut self, name: &str, note: Option<&impl serde::Serialize>) -> Result<(), Trouble> {
+    pub(crate) fn set_note(
+        &mut self,
+        name: &str,
+        note: Option<&impl serde::Serialize>,
+    ) -> Result<(), Trouble> {
         let text =
             note.map(|note| serde_json::to_vec(note).expect("texts are valid JSON")).unwrap_or_default();
         self.retrying(|sets| sets.all[0].import("NOTE", &[name.as_bytes(), &text]))

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use emberkeep_client::{SLOTS, slot_of};
+use emberkeep_client::internal::{SLOTS, slot_of};
 
 use super::{
     endpoint::Endpoint,
@@ -45,7 +45,7 @@ impl Shard {
         }
     }
 
-    pub fn connection(&mut self) -> Result<&mut Connection, Trouble> {
+    pub(crate) fn connection(&mut self) -> Result<&mut Connection, Trouble> {
         let open = self
             .connection
             .take()
@@ -53,7 +53,7 @@ impl Shard {
         Ok(self.connection.insert(open))
     }
 
-    pub fn head(&mut self) -> Result<Head, Trouble> {
+    pub(crate) fn head(&mut self) -> Result<Head, Trouble> {
         let info = self.connection()?.text("INFO", "replication").inspect_err(|_| self.connection = None)?;
         Some(Head::parse(&info))
             .filter(|head| head.is_primary)
@@ -79,8 +79,8 @@ impl Shard {
     }
 
     /// A key of this shard that no program uses.
-    pub fn unused_key(&self) -> String {
-        let nonce = emberkeep_client::peer::nonce();
+    pub(crate) fn unused_key(&self) -> String {
+        let nonce = emberkeep_client::internal::peer::nonce();
         (0u32..)
             .map(|number| format!("emberkeep:{nonce}:{number}"))
             .find(|key| self.slots.has(slot_of(key.as_bytes())))
@@ -109,7 +109,7 @@ pub(crate) struct Source {
 
 impl Source {
     /// Also takes the nodes that the target [remembers](Self::remember), if they are those of this source.
-    pub fn open(seed: &Seed, sets: &Sets) -> Result<Source, Trouble> {
+    pub(crate) fn open(seed: &Seed, sets: &Sets) -> Result<Source, Trouble> {
         let noted = sets.note::<Vec<Endpoint>>(NOTE).unwrap_or_default();
         let noted = Vec::from_iter(noted.iter().map(|node| seed.noted(node)));
         let mut source = match Sentinels::at_seed(seed)? {
@@ -125,7 +125,7 @@ impl Source {
     }
 
     /// Finds the primaries again, through the Sentinels or any node that was known.
-    pub fn reopen(&self) -> Result<Source, Trouble> {
+    pub(crate) fn reopen(&self) -> Result<Source, Trouble> {
         let known = Vec::from_iter(self.nodes().cloned());
         let mut found = match &self.authority {
             Authority::Sentinels(sentinels, _) => Source::behind(&self.seed, sentinels.clone(), &known)?,
@@ -139,13 +139,13 @@ impl Source {
     }
 
     /// Stores the nodes of this source in the target, for later runs.
-    pub fn remember(&self, sets: &mut Sets) -> Result<(), Trouble> {
+    pub(crate) fn remember(&self, sets: &mut Sets) -> Result<(), Trouble> {
         let mut nodes = Vec::from_iter(self.nodes().map(Endpoint::from));
         nodes.sort();
         if sets.note(NOTE).as_ref() == Some(&nodes) { Ok(()) } else { sets.set_note(NOTE, Some(&nodes)) }
     }
 
-    pub fn primaries(&self) -> impl Iterator<Item = &Address> {
+    pub(crate) fn primaries(&self) -> impl Iterator<Item = &Address> {
         self.shards.iter().map(|shard| &shard.primary)
     }
 

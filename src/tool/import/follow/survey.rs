@@ -42,7 +42,7 @@ fn inspect(seed: &Seed, node: &Address, silence_max: Duration) -> Result<Found, 
 impl Source {
     /// # Errors
     /// `Lost` during a failover, and `Fatal` if the operator must act.
-    pub fn survey(&self) -> Result<Survey, Trouble> {
+    pub(crate) fn survey(&self) -> Result<Survey, Trouble> {
         let (seed, wait) = (&self.seed, "try again when that is over");
         let given_up = match &self.authority {
             Authority::Nodes => &[][..],

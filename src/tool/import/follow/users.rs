@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use emberkeep_client::resp::Value as Reply;
+use emberkeep_client::internal::resp::Value as Reply;
 
 use super::{digest::texts, sets::Sets, shards::Source};
 use crate::tool::{

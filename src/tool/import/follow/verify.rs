@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use emberkeep_client::{resp::Value as Reply, slot_of};
+use emberkeep_client::internal::{resp::Value as Reply, slot_of};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -19,8 +19,9 @@ use super::{
     users,
 };
 use crate::{
-    node::{import_mode::ImportState, skew::Skew, text::encode64},
+    node::{import_mode::ImportState, skew::Skew},
     placement::Slots,
+    text::encode64,
     tool::{
         import::{
             connection::{Connection, Trouble},
@@ -216,7 +217,7 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub fn new(source: &'a mut Source, sets: &'a mut Sets, direction: Direction) -> Comparison<'a> {
+    pub(super) fn new(source: &'a mut Source, sets: &'a mut Sets, direction: Direction) -> Comparison<'a> {
         Comparison {
             direction,
             is_following: sets.are(ImportState::Running),
@@ -256,7 +257,7 @@ impl<'a> Comparison<'a> {
         Ok(theirs.into_iter().zip(ours).collect())
     }
 
-    pub fn compare(&mut self, db: u32, mut keys: Keys) -> Result<(), Trouble> {
+    pub(super) fn compare(&mut self, db: u32, mut keys: Keys) -> Result<(), Trouble> {
         for waits in [false, true, true] {
             let mut digests = self.read(db, &keys, waits)?.into_iter();
             keys.retain(|_| digests.next().is_some_and(|(theirs, ours)| theirs.difference(&ours).is_some()));
@@ -357,7 +358,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Each primary of the copy must have the libraries of all primaries of the original.
-    pub fn compare_functions(&mut self) -> Result<(), Trouble> {
+    pub(super) fn compare_functions(&mut self) -> Result<(), Trouble> {
         let shards = self.source.shards.iter_mut();
         let theirs = shards.map(|shard| libraries(shard.connection()?)).collect::<Result<Vec<_>, _>>()?;
         self.catch_up()?;

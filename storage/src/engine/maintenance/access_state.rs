@@ -9,6 +9,7 @@ use crate::{
 /// A chunk ends with the stripe in which it reaches this many entries.
 const CHUNK_ENTRIES: usize = 20_000;
 
+#[doc(hidden)]
 impl Engine {
     /// The eviction order in independent chunks, at five bytes for each entry that can be evicted. It has no keys or values. Each
     /// chunk is read when it is asked for, and locks a stripe only briefly.

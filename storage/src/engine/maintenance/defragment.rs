@@ -18,6 +18,7 @@ const RANGE_LEN: usize = 1 << 20;
 /// Slots that are visited under one lock.
 const CHUNK: usize = 256;
 
+#[doc(hidden)]
 impl Engine {
     /// Moves keys and values together, and returns the pages that they leave to the system. Blocks for seconds, while reads and writes
     /// continue. Calls `pause` between its steps.

@@ -32,6 +32,7 @@ const LEDGER_BYTES_MAX: u64 = 80 << 20;
 const BYTES_PER_NAP: usize = 4000;
 const NAP: Duration = Duration::from_millis(1);
 
+#[doc(hidden)]
 impl Engine {
     /// About how many [bytes](crate::Stats::bytes) of data the disks of this node can hold. Zero while one of them is full, and
     /// `None` if no limit is known. Waits for no disk.

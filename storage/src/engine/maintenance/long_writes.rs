@@ -13,6 +13,7 @@ use crate::{
     wal::staging::Urgency,
 };
 
+#[doc(hidden)]
 impl Engine {
     /// The length of a write that waits for a [reserve](Self::set_quorum_reserve).
     pub fn wanted_reserve(&self) -> Option<u64> {

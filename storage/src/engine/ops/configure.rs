@@ -15,6 +15,7 @@ use crate::{
     wal::staging::{Body, Urgency},
 };
 
+#[doc(hidden)]
 impl Engine {
     /// The configuration of the data set.
     pub fn config(&self) -> Config {
@@ -46,12 +47,12 @@ impl Engine {
         self.core.take_config(self.config());
     }
 
-    /// The longest key in bytes: that of the settings, unless the configuration has [raised](crate::OpenOptions::size_limits) it.
+    /// The longest key in bytes: that of the settings, unless the configuration has [raised](crate::internal::OpenOptions::size_limits) it.
     pub fn max_key_bytes(&self) -> usize {
         self.core.config.sizes.key(&self.core.settings)
     }
 
-    /// The longest value in bytes: that of the settings, unless the configuration has [raised](crate::OpenOptions::size_limits) it.
+    /// The longest value in bytes: that of the settings, unless the configuration has [raised](crate::internal::OpenOptions::size_limits) it.
     pub fn max_value_bytes(&self) -> usize {
         self.core.max_value_bytes()
     }

@@ -27,6 +27,7 @@ pub struct Explanation {
     pub since_at: UnixMillis,
 }
 
+#[doc(hidden)]
 impl Engine {
     /// Looks for the last change of a key, from the newest part of the log to the oldest. Blocks for as long as it takes to
     /// read what is in between: up to a second for each gigabyte of log.

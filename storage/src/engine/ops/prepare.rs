@@ -23,6 +23,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Prepared(pub(crate) Blob);
 
+#[doc(hidden)]
 impl Engine {
     /// Refuses a write that [`put`](Self::put) would refuse in any state. For callers that must know this before the value
     /// has arrived.
@@ -67,7 +68,7 @@ impl Engine {
     }
 
     /// The percentage by which a new value must shrink to be stored compressed. See
-    /// [`OpenOptions::compress_min_gain`](crate::OpenOptions::compress_min_gain).
+    /// [`OpenOptions::compress_min_gain`](crate::internal::OpenOptions::compress_min_gain).
     pub fn compress_min_gain(&self) -> u8 {
         self.core.min_gain
     }

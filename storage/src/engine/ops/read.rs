@@ -163,7 +163,7 @@ impl Engine {
 }
 
 impl Engine {
-    /// A sample of the keys that were hit since the last call, for [`hit_keys`](crate::hit_keys). At most 257 KiB.
+    /// A sample of the keys that were hit since the last call, for [`hit_keys`](crate::internal::hit_keys). At most 257 KiB.
     pub fn take_hits(&self) -> Vec<u8> {
         self.core.hits.take()
     }

@@ -12,6 +12,7 @@ use crate::{
 /// Whole reads fill the cache to at most this part of the memory limit, so that a small server stays small.
 const LIMIT_PART: u64 = 8;
 
+#[doc(hidden)]
 impl Engine {
     /// As [`Entry::value`], but caches the decompressed form of a value that is read often. Locks no key.
     ///

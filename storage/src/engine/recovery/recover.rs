@@ -64,7 +64,7 @@ impl Recovery<'_> {
     /// # Errors
     /// `Corrupt`, `Unsupported` or `Io`: the content of the index is useless then. `Invalid` if the memory limit of
     /// a replica is too low for the data.
-    pub fn run<T>(
+    pub(crate) fn run<T>(
         &self,
         manifest: &Manifest,
         progress: &dyn Fn(Progress),

@@ -239,14 +239,6 @@ impl Archive {
         Ok(needed)
     }
 
-    /// Records that the archive is complete up to this moment.
-    ///
-    /// # Errors
-    /// `Halted`; `Closed`.
-    pub fn note_time(&self) -> Result<()> {
-        self.note_time_at(self.0.now())
-    }
-
     /// Records that the archive is complete up to this time of the log. A server that starts on the archive begins no earlier.
     ///
     /// # Errors

@@ -119,6 +119,7 @@ pub struct ChangeReader {
     begin: Option<ChangePlace>,
 }
 
+#[doc(hidden)]
 impl Engine {
     /// Reads the changes behind `after`, also while more are written; `None`: those from now on.
     ///

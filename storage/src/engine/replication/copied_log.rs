@@ -44,7 +44,7 @@ pub(super) struct CopiedLog {
 }
 
 impl CopiedLog {
-    pub fn new(dir: &Path, meta: &SnapshotMeta) -> CopiedLog {
+    pub(super) fn new(dir: &Path, meta: &SnapshotMeta) -> CopiedLog {
         CopiedLog {
             dir: dir.to_owned(),
             file: None,
@@ -55,18 +55,18 @@ impl CopiedLog {
     }
 
     /// Deletes the segments of an earlier attempt, whose end may be torn.
-    pub fn remove_files(&self, vfs: &dyn Vfs) -> io::Result<()> {
+    pub(super) fn remove_files(&self, vfs: &dyn Vfs) -> io::Result<()> {
         let remove = |first| vfs.remove_file(&self.dir.join(file_name::segment(first)));
         segments_in(vfs, &self.dir)?.into_iter().try_for_each(remove)
     }
 
-    pub fn position(&self) -> Position {
+    pub(super) fn position(&self) -> Position {
         let run = self.runs.last().map_or([0; 16], |run| run.id);
         Position { lsn: Lsn(self.tail.lsn), crc: self.tail.crc, run }
     }
 
     /// Checks and writes the next frames. An error leaves the files in an unknown state, so it consumes the log.
-    pub fn append(mut self, core: &Core, frames: &[u8]) -> Result<CopiedLog> {
+    pub(super) fn append(mut self, core: &Core, frames: &[u8]) -> Result<CopiedLog> {
         let before = self.tail;
         let Some(first_lsn) = self.check(core, frames)? else { return Ok(self) };
         if self.file.is_none() || before.end.offset >= core.settings.segment_bytes {
@@ -124,7 +124,7 @@ impl CopiedLog {
         Ok(())
     }
 
-    pub fn sync(&self) -> Result<()> {
+    pub(super) fn sync(&self) -> Result<()> {
         self.file.iter().try_for_each(|file| file.sync_data()).map_err(|e| self.failed(e))
     }
 

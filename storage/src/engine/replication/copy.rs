@@ -211,6 +211,7 @@ impl fmt::Debug for SnapshotCopy {
     }
 }
 
+#[doc(hidden)]
 impl Engine {
     /// The identity of the data set, for a new replica: see [`open_replica`](Self::open_replica).
     ///

@@ -37,8 +37,9 @@ const SPARE_FRAMES_MAX: usize = 4096;
 /// What a frame changes in each stripe.
 type Changes = BTreeMap<usize, Vec<Record>>;
 
+#[doc(hidden)]
 impl Engine {
-    /// Appends frames of the primary, as [`LogReader::read`](crate::LogReader::read) returns them. They must continue
+    /// Appends frames of the primary, as [`LogReader::read`](crate::internal::LogReader::read) returns them. They must continue
     /// this log; a member of a replica set skips those that it already has. When this returns, they are durable here and
     /// visible to readers. Returns the new position.
     ///

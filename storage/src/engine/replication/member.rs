@@ -23,6 +23,7 @@ use crate::{
 /// Pause between two attempts to reload the index while a snapshot is being taken, which ends soon.
 const AGAIN: Duration = Duration::from_millis(5);
 
+#[doc(hidden)]
 impl Engine {
     /// Makes this replica a member of a replica set. Call it once, before its first frame.
     pub fn join(&self, agreement: Arc<dyn Agree>) {

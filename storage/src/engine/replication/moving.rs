@@ -35,6 +35,7 @@ fn encode_converted(put: Put<'_>, convert: impl Fn(UnixMillis) -> UnixMillis, ou
         .encode(out);
 }
 
+#[doc(hidden)]
 impl Engine {
     /// Makes the LSNs of all later frames greater than `lsn`, which is from another data set. So no later write gets a
     /// version that a moved entry already had. `term` must be greater than that of `lsn`, and no other primary may write in

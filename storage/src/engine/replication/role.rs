@@ -24,6 +24,7 @@ use crate::{
     wal::{reader::Position, run::first_of_new_term},
 };
 
+#[doc(hidden)]
 impl Engine {
     /// The current role of this node.
     pub fn role(&self) -> Role {

@@ -21,6 +21,7 @@ pub enum WritesSince {
     Entries,
 }
 
+#[doc(hidden)]
 impl Engine {
     /// Reads the log behind `after`, up to the first change of an entry. Blocks for the disk.
     ///

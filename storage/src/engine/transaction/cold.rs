@@ -25,7 +25,7 @@ impl Transaction<'_> {
     }
 
     /// The cold entries that the work needed, for a caller that must not block. If there are any, the work must return an error.
-    /// The caller then [pins](crate::Pins) their keys, and repeats the transaction.
+    /// The caller then [pins](crate::internal::Pins) their keys, and repeats the transaction.
     #[inline]
     pub fn take_cold(&mut self) -> Option<Vec<Entry>> {
         self.cold.as_mut().map(std::mem::take)

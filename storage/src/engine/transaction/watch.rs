@@ -72,6 +72,7 @@ pub struct Watch(Registration);
 #[derive(Debug)]
 pub struct Waiter(Registration);
 
+#[doc(hidden)]
 impl Engine {
     /// A watch without keys.
     pub fn watch(&self) -> Watch {

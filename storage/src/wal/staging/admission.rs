@@ -393,7 +393,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{Settings, SystemClock, halt::Halt, sim::disk::SimDisk};
+    use crate::{Settings, halt::Halt, internal::SystemClock, sim::disk::SimDisk};
 
     #[test]
     fn a_frame_that_is_longer_than_the_buffer_waits_only_for_a_backlog() {

@@ -20,7 +20,7 @@ pub(crate) const RUN_START_FRAME_LEN: u64 = frame::disk_len(RUN_START_LEN) as u6
 const SHARE_LEN_MIN: usize = 64 << 10;
 
 /// Bytes that stay where they are until the committer has written them.
-pub type SharedBytes = Box<dyn AsRef<[u8]> + Send + Sync>;
+pub(crate) type SharedBytes = Box<dyn AsRef<[u8]> + Send + Sync>;
 
 /// The payload of a frame, in two pieces, and its checksum, computed before the staging buffer is locked.
 pub struct Body<'a> {

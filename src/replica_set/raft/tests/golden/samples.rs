@@ -19,7 +19,7 @@ use crate::replica_set::raft::{
 /// Ids are random, and do not fit into a float.
 const LEADER: u64 = u64::MAX - 2;
 
-pub fn requests() -> Vec<Request> {
+pub(super) fn requests() -> Vec<Request> {
     let append = |prev_log_id, entries, leader_commit| {
         Request::Append(AppendEntriesRequest { vote: leader(), prev_log_id, entries, leader_commit })
     };
@@ -40,7 +40,7 @@ pub fn requests() -> Vec<Request> {
     ]
 }
 
-pub fn answers() -> Vec<Answer> {
+pub(super) fn answers() -> Vec<Answer> {
     vec![
         Answer::Append(AppendReply::Success),
         Answer::Append(AppendReply::PartialSuccess(at(7, 21))),
@@ -58,7 +58,7 @@ pub fn answers() -> Vec<Answer> {
     ]
 }
 
-pub fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<Entry> {
     let group = |n: u64, frames: &[u8]| {
         EntryPayload::Normal(Group { last: 7 << 44 | n, frames: frames.to_vec().into() })
     };
@@ -70,7 +70,7 @@ pub fn entries() -> Vec<Entry> {
         .collect()
 }
 
-pub fn states() -> Vec<State> {
+pub(super) fn states() -> Vec<State> {
     vec![
         State::default(),
         State { vote: Some(candidate()), covered: Some(Covered { meta: SnapshotMeta::default(), last: 0 }) },

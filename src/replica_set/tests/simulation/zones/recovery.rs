@@ -10,9 +10,12 @@ use std::{
     time::Duration,
 };
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 use emberkeep_lockstep::elapsed;
-use emberkeep_storage::{Write, inner::random::Random, sim::choice::Choice};
+use emberkeep_storage::{
+    Write,
+    internal::{random::Random, sim::choice::Choice},
+};
 use futures_util::future::BoxFuture;
 
 use super::{
@@ -131,7 +134,7 @@ impl Nodes for Faulty<'_> {
 }
 
 /// Takes the id from the disk if a recovery has changed it, as a startup does.
-pub fn read_role(member: &mut Member) -> Result<(), String> {
+pub(crate) fn read_role(member: &mut Member) -> Result<(), String> {
     let (disk, dir) = (&member.disk, Path::new(DIR));
     if let Some(plan) = RecoveryPlan::load(disk, dir).map_err(|e| e.to_string())? {
         Proposal::repair_role(disk, dir).map_err(|e| e.to_string())?;
@@ -142,7 +145,7 @@ pub fn read_role(member: &mut Member) -> Result<(), String> {
     Ok(())
 }
 
-pub fn settle(member: &mut Member, node: &Arc<Node>, network: &Arc<Network>) -> Result<(), String> {
+pub(crate) fn settle(member: &mut Member, node: &Arc<Node>, network: &Arc<Network>) -> Result<(), String> {
     let (calls, before) = (Calls(network.clone()), member.start.hello.id);
     let settled = decision::settle(node, &calls, &mut member.start, member.mandate.take(), drop);
     network.courier.block_on(settled).map_err(|e| e.to_string())?;

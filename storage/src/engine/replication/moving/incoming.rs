@@ -43,6 +43,7 @@ const FRAME_LEN: usize = 256 << 10;
 /// The maximum number of ops in a frame.
 const FRAME_OPS: usize = 1000;
 
+#[doc(hidden)]
 impl Engine {
     /// Applies a piece that [`Outgoing::next`](super::Outgoing::next) of another data set returned. The pieces must come in order;
     /// one may be repeated. The commit covers the whole piece.

@@ -109,6 +109,7 @@ impl fmt::Debug for Outgoing {
     }
 }
 
+#[doc(hidden)]
 impl Engine {
     /// Begins to read the entries of these keys for another data set. Blocks until all earlier writes are durable.
     ///

@@ -219,7 +219,7 @@ fn copies_of_entries_that_another_data_set_serves_leave_without_an_event() {
     engine.position().wait().unwrap();
     let seen = changes.read(1 << 20, 0, &|_| true).unwrap();
     assert!(
-        matches!(&seen[..], [change] if matches!(&change.what, crate::What::Remove(key, _) if key == b"stays")),
+        matches!(&seen[..], [change] if matches!(&change.what, crate::internal::What::Remove(key, _) if key == b"stays")),
         "{seen:?}"
     );
     assert!(content(&engine).is_empty(), "the copy is gone all the same");

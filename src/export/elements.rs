@@ -10,7 +10,8 @@
 //! Lengths and deadlines have 7 bits in each byte, the lowest first; the high bit says that another byte follows.
 
 use emberkeep_storage::{
-    DataType, Editor, Element, Moment, UnixMillis, limits::DEADLINE_MAX, stream::Record,
+    DataType, Editor, Element, UnixMillis,
+    internal::{Moment, limits::DEADLINE_MAX, stream::Record},
 };
 
 /// The size of a part. One transaction takes several times as much, whatever the settings.

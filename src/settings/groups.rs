@@ -1,25 +1,21 @@
-//! The groups of settings in [`Config`](crate::settings::Config). A new setting is a row of the table in `settings`.
+//! The groups of settings in [`Config`](crate::settings::Config).
 //!
 //! They are validated once, before anything is opened, and an error names the valid values. Components (disk, clock) are
 //! not settings.
 
-pub mod log;
-pub mod memory;
-pub mod units;
-
 use std::{path::PathBuf, thread, time::Duration};
 
-use emberkeep_client::Address;
+use emberkeep_client::internal::Address;
 
 use crate::{
+    error::{Error, Result},
     name,
     node::access::operator_key,
-    node::error::{Error, Result},
 };
 
 /// Keys and limits of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccessSettings {
+pub(crate) struct AccessSettings {
     /// The file with the operator's key. `None` (the default): the environment may have one.
     pub admin_key_file: Option<PathBuf>,
     /// Allows listening on an address that other machines reach without authentication. Default no.
@@ -33,13 +29,13 @@ impl AccessSettings {
     ///
     /// # Errors
     /// `InvalidArgument` if it cannot be read, or can be guessed.
-    pub fn operator_key(&self) -> Result<Option<String>> {
+    pub(crate) fn operator_key(&self) -> Result<Option<String>> {
         let key = match &self.admin_key_file {
-            Some(path) => Some(emberkeep_client::input::read_text(path).map_err(|e| {
+            Some(path) => Some(emberkeep_client::internal::input::read_text(path).map_err(|e| {
                 Error::invalid(format!("cannot read --admin-key-file {}: {e}", path.display()))
             })?),
             // A key that is not UTF-8 must not count as absent: the server would be open.
-            None => emberkeep_client::input::variable(name::ENV_ADMIN_KEY)
+            None => emberkeep_client::internal::input::variable(name::ENV_ADMIN_KEY)
                 .map(|key| key.into_string())
                 .transpose()
                 .map_err(|_| Error::invalid(format!("{} is not UTF-8", name::ENV_ADMIN_KEY)))?,
@@ -50,7 +46,7 @@ impl AccessSettings {
 
 /// The certificates and the key of the server, in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
+pub(crate) struct TlsFiles {
     /// The certificate, followed by its intermediate certificates.
     pub cert: PathBuf,
     /// Its private key.
@@ -61,7 +57,7 @@ pub struct TlsFiles {
 
 /// Other nodes with the same data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PeerSettings {
+pub(crate) struct PeerSettings {
     /// The primary to follow. `None` (the default): this node takes writes, unless its directory is that of a replica.
     pub replica_of: Option<Address>,
     /// The nodes of the replica set that this node forms or joins, with or without its own address. Empty (the default): none,
@@ -227,7 +223,7 @@ impl HttpSettings {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::settings::*;
 
     #[test]
     fn one_thread_serves_redis_on_two_cores_and_one_per_core_on_more() {

@@ -30,8 +30,8 @@ use flate2::CrcWriter;
 
 use super::{Elements, Item, Part, Record, Visit, damaged, failed, file::Source};
 use crate::{
+    error::{Code, Error, Result, VALUE_SETTING},
     name::EXPORT_MAGIC,
-    node::error::{Code, Error, Result, VALUE_SETTING},
 };
 
 /// The version of a file, which decides whether it may hold collections.

@@ -2,7 +2,7 @@
 
 use std::{error::Error, sync::Arc};
 
-use emberkeep_storage::{Engine, sim::disk::SimDisk};
+use emberkeep_storage::{Engine, internal::sim::disk::SimDisk};
 
 use crate::{
     replay::{Cache, open_on, put},

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use crate::node::{
-    Expiry,
+use crate::{
     error::{Error, Result},
-    expiry,
+    node::{Expiry, expiry},
 };
 
 /// Reads a number of bytes: `1073741824`, `1GiB`, `512MB`, `64k`.
 ///
 /// # Errors
 /// `InvalidArgument`, with the valid form.
-pub fn parse_bytes(text: &str) -> Result<u64> {
+pub(crate) fn parse_bytes(text: &str) -> Result<u64> {
     let digits_len = text.bytes().take_while(u8::is_ascii_digit).count();
     let (digits, unit) = text.split_at(digits_len);
     let factor = match unit.trim().to_ascii_lowercase().as_str() {
@@ -39,7 +38,7 @@ pub fn parse_bytes(text: &str) -> Result<u64> {
 ///
 /// # Errors
 /// `InvalidArgument`, with the valid form.
-pub fn parse_span(text: &str) -> Result<Duration> {
+pub(crate) fn parse_span(text: &str) -> Result<Duration> {
     match expiry::parse_ttl(text) {
         Ok(Expiry::In(span)) => Ok(span),
         _ => Err(Error::invalid(format!(
@@ -49,7 +48,7 @@ pub fn parse_span(text: &str) -> Result<Duration> {
 }
 
 /// Bytes for people: `1 GiB`, `1.5 MiB`, `17 bytes`.
-pub fn show_bytes(bytes: u64) -> String {
+pub(crate) fn show_bytes(bytes: u64) -> String {
     const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     for (unit, size) in UNITS {
         if bytes >= size {
@@ -62,7 +61,7 @@ pub fn show_bytes(bytes: u64) -> String {
 }
 
 /// A span for people: `100 ms`, `1.5 s`.
-pub fn show_span(span: Duration) -> String {
+pub(crate) fn show_span(span: Duration) -> String {
     let ms = span.as_millis();
     match (ms / 1_000, ms % 1_000) {
         (0, ms) => format!("{ms} ms"),

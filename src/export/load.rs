@@ -6,8 +6,8 @@ use emberkeep_storage::{
 };
 
 use super::{Item, Loaded, Part, Record};
-use crate::node::{
-    DATABASES,
+use crate::{
+    databases::DATABASES,
     error::{Code, Error, Result, VALUE_SETTING},
 };
 
@@ -190,7 +190,7 @@ mod tests {
         for (pushes, left) in [(0, 0), (1, 2)] {
             let node = Node::simulated();
             let push = |count| {
-                let len = node.engine.transact(&mut AckBarrier::default(), |tx| {
+                let len = node.engine().transact(&mut AckBarrier::default(), |tx| {
                     let mut jobs = tx.edit("jobs".into(), DataType::List)?;
                     jobs.splice(0, 0, vec![&b"theirs"[..]; count]);
                     Ok::<_, emberkeep_storage::Error>(jobs.view().len())
@@ -199,7 +199,7 @@ mod tests {
             };
             let mut part = Part { has_more: true, ..Part::first(0, b"jobs", None, DataType::List) };
             part.elements.push(&Element::new(b"ours"));
-            let mut storing = Storing::new(&node.engine);
+            let mut storing = Storing::new(node.engine());
             storing.store(Item::Part(part)).unwrap();
             push(pushes);
             assert_eq!(storing.abandon().as_deref(), Some("jobs"));

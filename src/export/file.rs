@@ -9,12 +9,12 @@ use std::{
     sync::Arc,
 };
 
-use emberkeep_storage::vfs::{File, OpenMode, Vfs, write_all_at};
+use emberkeep_storage::internal::vfs::{File, OpenMode, Vfs, write_all_at};
 
 const BUFFER: usize = 256 << 10;
 
 /// A file that gets its final name when it is complete.
-pub struct NewFile<'v> {
+pub(crate) struct NewFile<'v> {
     vfs: &'v dyn Vfs,
     file: Arc<dyn File>,
     dir: PathBuf,
@@ -34,7 +34,7 @@ impl<'v> NewFile<'v> {
     ///
     /// # Errors
     /// The errors of the file system, as in the other methods.
-    pub fn create(
+    pub(crate) fn create(
         vfs: &'v dyn Vfs,
         dir: &Path,
         name: impl AsRef<Path>,
@@ -64,7 +64,7 @@ impl<'v> NewFile<'v> {
     }
 
     /// Renames the file to its final name, and returns its length. On `Ok` it survives a power failure.
-    pub fn publish(mut self) -> io::Result<u64> {
+    pub(crate) fn publish(mut self) -> io::Result<u64> {
         self.flush()?;
         self.sync()?;
         self.vfs.rename(&self.temporary, &self.target)?;
@@ -120,15 +120,15 @@ impl Drop for NewFile<'_> {
 }
 
 /// A file read front to back. The limit is the number of bytes that are still unread.
-pub(in crate::node) type Source = io::Take<BufReader<Cursor>>;
+pub(crate) type Source = io::Take<BufReader<Cursor>>;
 
-pub(in crate::node) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Source> {
+pub(crate) fn open(vfs: &dyn Vfs, path: &Path) -> io::Result<Source> {
     let file = vfs.open(path, OpenMode::Read)?;
     file.len().map(|len| BufReader::with_capacity(BUFFER, Cursor(file.clone(), 0)).take(len))
 }
 
 /// A file, and the offset of the next read.
-pub(in crate::node) struct Cursor(Arc<dyn File>, u64);
+pub(crate) struct Cursor(Arc<dyn File>, u64);
 
 impl Read for Cursor {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {

@@ -1,6 +1,6 @@
 //! The policies side by side, as a bar chart.
 
-use emberkeep::tool::svg::{BESIDE, Bar, Head, OURS, bars};
+use emberkeep::internal::tool::svg::{BESIDE, Bar, Head, OURS, bars};
 
 use crate::report::Summary;
 

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use emberkeep::node::policy_name;
+use emberkeep::internal::node::policy_name;
 use emberkeep_storage::Eviction;
 
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     reference::{COMPARED, Cell, LOOP, Table},
 };
 
-const BEGIN: &str = "<!-- results: written by examples/trace -->\n";
+const BEGIN: &str = "<!-- results: written by benches/src/bin/trace -->\n";
 const END: &str = "<!-- end of results -->";
 /// A policy against the others, over all traces but the loop.
 pub struct Summary {

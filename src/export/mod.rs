@@ -14,7 +14,7 @@
 
 mod binary;
 mod elements;
-pub(super) mod file;
+pub(crate) mod file;
 mod json;
 mod line;
 mod load;
@@ -29,12 +29,17 @@ use std::{
 };
 
 use emberkeep_storage::{
-    Collection, Element, Engine, Entry, ErrorKind, Key, Moment, UnixMillis,
-    limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
-    stream::Record as StreamRecord,
-    vfs::Vfs,
+    Collection, Element, Engine, Entry, ErrorKind, Key, UnixMillis,
+    internal::{
+        Moment,
+        limits::{KEY_LEN_MAX, VALUE_LEN_MAX},
+        stream::Record as StreamRecord,
+        vfs::Vfs,
+    },
 };
 
+pub(crate) use self::file::NewFile;
+pub use self::line::{read_line, write_line};
 use self::{
     binary::Version,
     elements::PART_BYTES,
@@ -46,10 +51,6 @@ pub(crate) use self::{
     part::{Item, Part, Sequence},
     stream::RecordJson,
 };
-pub use self::{
-    file::NewFile,
-    line::{read_line, write_line},
-};
 use super::{
     directory::create_dirs,
     error::{Code, Error, Result},
@@ -57,7 +58,7 @@ use super::{
 use crate::name::EXPORT_MAGIC;
 
 /// The default file of `/save` and `/load`.
-pub const NAME_DEFAULT: &str = "cache.json";
+pub(crate) const NAME_DEFAULT: &str = "cache.json";
 const NAME_LEN_MAX: usize = 128;
 /// Bytes that a record may have in addition to its key and its value.
 const RECORD_OVERHEAD: u64 = 64 << 10;
@@ -150,11 +151,11 @@ pub(crate) struct Exports {
 
 impl Exports {
     /// Exports go to `exports` in `data_dir`. Both directories are created when they are first needed.
-    pub(super) fn new(vfs: Arc<dyn Vfs>, data_dir: PathBuf) -> Exports {
+    pub(crate) fn new(vfs: Arc<dyn Vfs>, data_dir: PathBuf) -> Exports {
         Exports { vfs, data_dir }
     }
 
-    pub(super) fn data_dir(&self) -> &Path {
+    pub(crate) fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
@@ -162,7 +163,7 @@ impl Exports {
         self.data_dir.join("exports")
     }
 
-    pub(super) fn save(&self, engine: &Engine, name: &ExportName) -> Result<Saved> {
+    pub(crate) fn save(&self, engine: &Engine, name: &ExportName) -> Result<Saved> {
         // The version comes first in the file, and only the last entry shows that there is no collection.
         match self.save_as(engine, name, Version::Strings) {
             Err(error) if error.code() == Code::NeedsUpgrade => {
@@ -187,7 +188,7 @@ impl Exports {
         Ok(Saved { keys, bytes })
     }
 
-    pub(super) fn load(&self, engine: &Engine, name: &ExportName) -> Result<Loaded> {
+    pub(crate) fn load(&self, engine: &Engine, name: &ExportName) -> Result<Loaded> {
         let dir = self.dir();
         check_kind(&*self.vfs, &dir, name)?;
         let path = dir.join(&name.name);
@@ -354,8 +355,8 @@ mod tests {
         let (mut hfs, mut text) = (Vec::new(), Vec::new());
         assert_eq!(binary::write(&mut hfs, Version::Strings, records).unwrap(), 2);
         assert_eq!(json::write(&mut text, records).unwrap(), 2);
-        assert_eq!(hfs, include_bytes!("../../../tests/golden/v1/export.hfs"));
-        assert_eq!(text, include_bytes!("../../../tests/golden/v1/export.json"));
+        assert_eq!(hfs, include_bytes!("../../tests/golden/v1/export.hfs"));
+        assert_eq!(text, include_bytes!("../../tests/golden/v1/export.json"));
     }
 
     #[test]

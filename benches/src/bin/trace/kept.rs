@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use emberkeep::node::policy_name;
+use emberkeep::internal::node::policy_name;
 
 use crate::reference::Cell;
 

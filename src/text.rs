@@ -45,7 +45,7 @@ impl JsonSchema for Base64 {
 }
 
 /// The form of bytes in JSON.
-pub enum Text<'a> {
+pub(crate) enum Text<'a> {
     /// Valid UTF-8.
     Plain(&'a str),
     /// Anything else.

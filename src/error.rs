@@ -147,7 +147,7 @@ pub struct Error {
 }
 
 /// The result type of the server.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 const DETAIL_LEN_MAX: usize = 16 << 10;
 
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn a_read_of_an_unconfirmed_write_gets_a_retryable_error() {
         let [read, write] =
-            [Error::from_engine, Error::from_commit].map(|of| of(emberkeep_storage::unconfirmed()));
+            [Error::from_engine, Error::from_commit].map(|of| of(emberkeep_storage::internal::unconfirmed()));
         assert_eq!((read.code(), write.code()), (Code::Behind, Code::OutcomeUnknown));
         assert!(read.detail().ends_with("try again") && write.detail().ends_with("happened or not"));
     }

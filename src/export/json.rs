@@ -9,14 +9,14 @@ use std::{
     io::{self, Read, Write},
 };
 
-use emberkeep_client::input;
+use emberkeep_client::internal::input;
 use serde::{
     Deserializer,
     de::{Error as _, SeqAccess, Visitor},
 };
 
 use super::{Item, Visit, damaged, line::Line, write_line, write_part};
-use crate::node::error::{Code, Error, Result, VALUE_SETTING};
+use crate::error::{Code, Error, Result, VALUE_SETTING};
 
 /// Writes the items that `entries` yields, and returns the number of keys.
 pub(super) fn write(out: &mut impl Write, entries: impl FnOnce(&mut Visit<'_>) -> Result<()>) -> Result<u64> {

@@ -2,7 +2,10 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
-use emberkeep_storage::{Expiry, MEMORY_FACTORS, Prediction, Write, sim::clock::SimClock};
+use emberkeep_storage::{
+    Expiry, Write,
+    internal::{MEMORY_FACTORS, Prediction, sim::clock::SimClock},
+};
 
 use crate::{
     replay::{Cache, open, write},

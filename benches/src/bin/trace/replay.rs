@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use emberkeep_storage::{
-    Background, Components, Engine, ErrorKind, Eviction, Fsync, Settings, Write,
-    clock::{Clock, SystemClock},
-    sim::{disk::SimDisk, no_log::no_log},
-    vfs::Vfs,
+    Background, Clock, Components, Engine, ErrorKind, Eviction, Fsync, Settings, Write,
+    internal::{
+        clock::SystemClock,
+        sim::{disk::SimDisk, no_log::no_log},
+        vfs::Vfs,
+    },
 };
 
 use crate::requests::Request;

@@ -2,7 +2,7 @@
 //! missing, make it and set it.
 //!
 //! ```text
-//! cargo run --release --example get_or_set -- --trace web12.ids --url http://127.0.0.1:8080
+//! cargo run --release -p emberkeep-benches --bin get_or_set -- --trace web12.ids --url http://127.0.0.1:8080
 //! ```
 //!
 //! The trace is an array of little-endian `u32`, one id per request. The value of an id is 4 KiB
@@ -20,7 +20,7 @@ use std::{
 };
 
 use clap::Parser;
-use emberkeep_client::Connection;
+use emberkeep_client::internal::Connection;
 
 const VALUE_LEN: usize = 4096;
 /// No reply takes longer, unless the server hangs.

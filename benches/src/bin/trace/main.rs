@@ -1,8 +1,8 @@
 //! Replays recorded requests through the real engine, and compares hit ratios with known ones.
 //!
 //! ```text
-//! cargo run --release --example trace -- --trace arc-oltp.ids.zst --policy s3fifo --capacity 5000
-//! cargo run --release --example trace -- --from-reference traces/reference.csv
+//! cargo run --release -p emberkeep-benches --bin trace -- --trace arc-oltp.ids.zst --policy s3fifo --capacity 5000
+//! cargo run --release -p emberkeep-benches --bin trace -- --from-reference traces/reference.csv
 //! ```
 //!
 //! The first prints the hit ratio of one policy. The second replays every trace of the table, with
@@ -26,7 +26,7 @@ mod restart;
 use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
-use emberkeep::node::parse_policy;
+use emberkeep::internal::node::parse_policy;
 use emberkeep_storage::Eviction;
 
 /// Replays recorded requests through the engine and prints the hit ratio.

@@ -17,7 +17,7 @@ pub fn time(at: UnixMillis) -> String {
 }
 
 /// Parses any time of RFC 3339 from 1970 on, such as `2026-11-21T14:45:00+01:00`.
-pub fn parse_time(text: &str) -> Option<UnixMillis> {
+pub(crate) fn parse_time(text: &str) -> Option<UnixMillis> {
     DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis().try_into().ok().map(UnixMillis)
 }
 

@@ -12,12 +12,12 @@ use std::borrow::Cow;
 
 use emberkeep_storage::{
     Element,
-    stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
+    internal::stream::{Consumer, Fields, Group, Header, Pending, Record, StreamId},
 };
 use serde::{Deserialize, Serialize};
 
 use super::Elements;
-use crate::node::text::{bytes_of, either};
+use crate::text::{bytes_of, either};
 
 type Word<'a> = Option<Cow<'a, str>>;
 

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use emberkeep::node::policy_name;
+use emberkeep::internal::node::policy_name;
 use emberkeep_storage::Eviction;
 
 use crate::{

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{Elements, Item, Part, Record, stream::RecordJson};
-use crate::node::{
+use crate::{
     error::{Code, Error, Result},
     text::{bytes_of, either},
 };

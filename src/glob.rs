@@ -32,7 +32,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// The bytes that every match begins with.
-pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
+pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let end = pattern.iter().position(|b| b"*?[\\".contains(b)).unwrap_or(pattern.len());
     &pattern[..end]
 }

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use emberkeep_storage::vfs::Vfs;
+use emberkeep_storage::internal::vfs::Vfs;
 
 /// Creates a directory and its missing parents, and syncs each new name. An existing directory is left as it is.
 pub(crate) fn create_dirs(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
@@ -21,7 +21,7 @@ pub(crate) fn create_dirs(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use emberkeep_storage::sim::disk::SimDisk;
+    use emberkeep_storage::internal::sim::disk::SimDisk;
 
     use super::*;
 

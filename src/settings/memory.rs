@@ -3,8 +3,8 @@
 //! A share is computed once, at the start. Restart the server after changing the limit of its container.
 
 use crate::{
-    config::units::{parse_bytes, show_bytes},
-    node::error::{Code, Error, Result},
+    error::{Code, Error, Result},
+    settings::units::{parse_bytes, show_bytes},
     system::{self, Allowed},
 };
 
@@ -13,7 +13,7 @@ const PERCENT_MAX: u8 = 95;
 
 /// A memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemoryLimit {
+pub(crate) enum MemoryLimit {
     /// No limit in bytes.
     None,
     /// This number of bytes.
@@ -27,7 +27,7 @@ impl MemoryLimit {
     ///
     /// # Errors
     /// `InvalidArgument`, with the valid values.
-    pub fn parse(text: &str) -> Result<MemoryLimit> {
+    pub(crate) fn parse(text: &str) -> Result<MemoryLimit> {
         if text == "none" {
             return Ok(MemoryLimit::None);
         }
@@ -48,7 +48,7 @@ impl MemoryLimit {
     ///
     /// # Errors
     /// `InvalidArgument` if it is a share and the system does not report the memory that this process may use.
-    pub fn bytes(self) -> Result<Option<u64>> {
+    pub(crate) fn bytes(self) -> Result<Option<u64>> {
         match self {
             MemoryLimit::None => Ok(None),
             MemoryLimit::Bytes(bytes) => Ok(Some(bytes)),
@@ -64,7 +64,7 @@ impl MemoryLimit {
     }
 
     /// The share, if it is one.
-    pub fn percent(self) -> Option<u8> {
+    pub(crate) fn percent(self) -> Option<u8> {
         match self {
             MemoryLimit::Percent(percent) => Some(percent),
             MemoryLimit::None | MemoryLimit::Bytes(_) => None,
@@ -73,13 +73,13 @@ impl MemoryLimit {
 }
 
 /// Where the limit comes from: `60 % of 4 GiB (cgroup)`. `None` if it was given in bytes.
-pub fn origin(percent: Option<u8>, allowed: Option<Allowed>) -> Option<String> {
+pub(crate) fn origin(percent: Option<u8>, allowed: Option<Allowed>) -> Option<String> {
     let (percent, allowed) = (percent?, allowed?);
     Some(format!("{percent} % of {} ({})", show_bytes(allowed.bytes), allowed.by.as_str()))
 }
 
 /// A warning if the limit is above the memory that the process may use.
-pub fn warning(max_bytes: Option<u64>, allowed: Option<Allowed>) -> Option<String> {
+pub(crate) fn warning(max_bytes: Option<u64>, allowed: Option<Allowed>) -> Option<String> {
     let (max, allowed) = (max_bytes?, allowed?);
     (max > allowed.bytes).then(|| {
         format!(
