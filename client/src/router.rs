@@ -46,7 +46,7 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    /// Adds the database to a query. Database 0 is not named, because servers before 0.2.0 would refuse that.
+    /// Adds the database to a query, unless it is the default.
     pub(crate) fn with_database(&self, target: String, separator: char) -> String {
         if self.database == 0 { target } else { format!("{target}{separator}db={}", self.database) }
     }

@@ -166,8 +166,7 @@ pub(super) fn backup(mut flags: BackupFlags) -> Result<ExitCode, Failed> {
     };
     let done = tool::runtime()?.block_on(copy.boxed_local());
     drop(bar);
-    let (mut text, Outcome { spans, points, sets, part, has_gap, is_of_earlier_release, doubt }) = match done
-    {
+    let (mut text, Outcome { spans, points, sets, part, has_gap, doubt }) = match done {
         Ok(done) => done,
         Err(error) => return print(Err(error)).map_err(Failed::of_tool),
     };
@@ -189,12 +188,8 @@ pub(super) fn backup(mut flags: BackupFlags) -> Result<ExitCode, Failed> {
     }
     let gap = "the server pruned a part of its log that was not copied yet, so the backup has a gap: back up more often, or start \
                the server with a larger --replica-log";
-    let earlier = "the server runs an earlier release, which does not say whether it is current; of a cluster only its own set is copied";
     // Also with --quiet.
-    for warning in [has_gap.then_some(gap), is_of_earlier_release.then_some(earlier), doubt.as_deref()]
-        .into_iter()
-        .flatten()
-    {
+    for warning in [has_gap.then_some(gap), doubt.as_deref()].into_iter().flatten() {
         writeln!(io::stderr(), "{}: {warning}", name::PRODUCT).ok();
     }
     Ok(if doubt.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -185,7 +185,11 @@ mod tests {
         let engine = config(&argv[..1]).engine;
         let [max_key_size, max_value_size] =
             [engine.max_key_bytes, engine.max_value_bytes].map(|max| Some(max as u64));
-        assert_eq!(config(&argv), Config { max_key_size, max_value_size, ..config(&argv[..1]) });
+        let compress_min_gain = Some(emberkeep_storage::internal::compress::MIN_GAIN_DEFAULT);
+        assert_eq!(
+            config(&argv),
+            Config { max_key_size, max_value_size, compress_min_gain, ..config(&argv[..1]) }
+        );
     }
 
     #[test]

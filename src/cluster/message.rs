@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use emberkeep_client::internal::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -176,31 +176,27 @@ pub(super) const PIECE_LEN: usize = 256 << 10;
 /// After a piece that is shorter than this, the slots can be frozen on any link.
 pub(super) const NEARLY: usize = 64 << 10;
 
-/// Asks the old set of a move for the next entries: the number of the move, u64, little-endian; then whether to begin, to send the
-/// time, and to send the bytes left, each u8. Release 0.2.0 omits and ignores the last, and 84258ad the last two.
+/// Asks the old set of a move for the next entries: the number of the move, u64, little-endian; whether to begin, u8; and
+/// [`WANTS_ALL`].
 pub(super) struct NextPiece {
     pub id: u64,
     pub begins: bool,
-    pub wants_time: bool,
-    pub wants_left: bool,
 }
+
+/// Without these bytes, release 0.3.0 leaves the time and the bytes left out of its [`Piece`].
+const WANTS_ALL: [u8; 2] = [1, 1];
 
 impl NextPiece {
     pub(super) fn first(id: u64) -> NextPiece {
-        NextPiece { id, begins: true, wants_time: true, wants_left: true }
+        NextPiece { id, begins: true }
     }
 
     pub(super) fn further(id: u64) -> NextPiece {
-        NextPiece { begins: false, ..NextPiece::first(id) }
+        NextPiece { id, begins: false }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(11);
-        bytes.put_u64_le(self.id);
-        bytes.put_u8(self.begins.into());
-        bytes.put_u8(self.wants_time.into());
-        bytes.put_u8(self.wants_left.into());
-        bytes
+        [&self.id.to_le_bytes()[..], &[self.begins.into()], &WANTS_ALL].concat()
     }
 
     pub(super) fn decode(mut bytes: Bytes) -> Result<NextPiece, String> {
@@ -208,47 +204,37 @@ impl NextPiece {
         Ok(NextPiece {
             id: bytes.try_get_u64_le().map_err(cut)?,
             begins: bytes.try_get_u8().map_err(cut)? != 0,
-            wants_time: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
-            wants_left: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
         })
     }
 }
 
-/// Entries of a move: the LSN up to which everything was sent, u64, little-endian, 0 while whole entries remain to be sent; then
-/// `Outgoing::next`. If the time was requested, [`HAS_TIME`] and `Outgoing::now`, both u64, come first; likewise
-/// [`HAS_LEFT`] and the bytes left.
+/// Entries of a move: [`HAS_TIME`], `now`, [`HAS_LEFT`], `left` and `reached`, each u64, little-endian; then `Outgoing::next`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    pub now: Option<UnixMillis>,
+    /// `Outgoing::now`.
+    pub now: UnixMillis,
     /// An estimate of the bytes that remain to be sent.
-    pub left: Option<u64>,
+    pub left: u64,
+    /// The LSN up to which everything was sent, or 0 while whole entries remain to be sent.
     pub reached: u64,
     pub entries: Bytes,
 }
 
-/// No frame has these LSNs.
 const HAS_TIME: u64 = u64::MAX;
 const HAS_LEFT: u64 = u64::MAX - 1;
 
 impl Piece {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(40 + self.entries.len());
-        let fields = [self.now.map(|now| [HAS_TIME, now.0]), self.left.map(|left| [HAS_LEFT, left])];
-        fields.into_iter().flatten().flatten().for_each(|number| bytes.put_u64_le(number));
-        bytes.put_u64_le(self.reached);
-        bytes.extend_from_slice(&self.entries);
-        bytes
+        let head = [HAS_TIME, self.now.0, HAS_LEFT, self.left, self.reached].map(u64::to_le_bytes);
+        [head.as_flattened(), &self.entries].concat()
     }
 
     pub(super) fn decode(mut bytes: Bytes) -> Result<Piece, String> {
-        let (mut now, mut left) = (None, None);
-        loop {
-            let mut number = || bytes.try_get_u64_le().map_err(|_| "the message is cut off".to_owned());
-            match number()? {
-                HAS_TIME => now = Some(UnixMillis(number()?)),
-                HAS_LEFT => left = Some(number()?),
-                reached => return Ok(Piece { now, left, reached, entries: bytes }),
+        match [(); 5].map(|()| bytes.try_get_u64_le()) {
+            [Ok(HAS_TIME), Ok(now), Ok(HAS_LEFT), Ok(left), Ok(reached)] => {
+                Ok(Piece { now: UnixMillis(now), left, reached, entries: bytes })
             }
+            _ => Err(MALFORMED.to_owned()),
         }
     }
 }
@@ -258,13 +244,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_without_the_time_are_those_of_release_84258ad() {
-        let next = NextPiece::decode(Bytes::from_static(b"\x07\0\0\0\0\0\0\0\x01")).unwrap();
-        assert_eq!((next.id, next.begins, next.wants_time, next.wants_left), (7, true, false, false));
-        let piece = |now, left| Piece { now, left, reached: 9, entries: "ops".into() };
-        assert_eq!(piece(None, None).encode(), b"\x09\0\0\0\0\0\0\0ops");
-        for (now, left) in [(None, None), (Some(UnixMillis(5)), None), (Some(UnixMillis(5)), Some(3))] {
-            assert_eq!(Piece::decode(piece(now, left).encode().into()), Ok(piece(now, left)));
-        }
+    fn the_messages_of_a_move_are_those_of_the_last_release() {
+        assert_eq!(NextPiece::first(7).encode(), b"\x07\0\0\0\0\0\0\0\x01\x01\x01");
+        let mut bytes = [u64::MAX, 5, u64::MAX - 1, 3, 9].map(u64::to_le_bytes).concat();
+        bytes.extend(b"ops");
+        let piece = Piece { now: UnixMillis(5), left: 3, reached: 9, entries: "ops".into() };
+        assert_eq!(piece.encode(), bytes);
+        assert_eq!(Piece::decode(bytes.into()), Ok(piece));
     }
 }

@@ -92,7 +92,7 @@ pub(crate) async fn coordinate(
     let mut plans = settled.plans(emberkeep_client::internal::peer::nonce(), || random.next_u64() | 1);
     let not_awaited = inquiry.not_awaited(&stopped);
     plans.iter_mut().for_each(|(_, plan)| plan.nodes.extend_from_slice(&not_awaited));
-    // The founders come last, because one of release 0.2.0 acts on any stored plan.
+    // The founders come last, so a founder with a plan never has members without one.
     for are_founders in [false, true] {
         progress.advance();
         let plans = plans.iter().filter(|(_, plan)| plan.is_founder() == are_founders);

@@ -28,7 +28,7 @@ const LINK_RATE_MIN: usize = 64 << 10;
 impl Cluster {
     /// The next entries of a move from this set.
     pub(super) async fn next_piece(&self, next: NextPiece) -> Result<Vec<u8>> {
-        let NextPiece { id, begins, wants_time, wants_left } = next;
+        let NextPiece { id, begins } = next;
         if !self.leads() {
             return Err(Error::new(Code::Behind, "this node does not lead its replica set"));
         }
@@ -42,9 +42,9 @@ impl Cluster {
         let read = run_blocking(move || {
             let mut reader = reader.lock();
             // Read before the entries: a later reading would hide more of a slow clock, which shortens TTLs.
-            let now = wants_time.then(|| reader.now());
+            let now = reader.now();
             let entries = reader.next(PIECE_LEN).map_err(Error::from_engine)?.into();
-            let piece = Piece { now, left: None, reached: reader.reached().map_or(0, |lsn| lsn.0), entries };
+            let piece = Piece { now, left: 0, reached: reader.reached().map_or(0, |lsn| lsn.0), entries };
             Ok((piece, reader.followed().map(|lsn| lsn.0), engine.stats().appended.0))
         });
         let (piece, followed, appended) = read.await?;
@@ -56,7 +56,7 @@ impl Cluster {
         let transfer = Duration::from_secs((piece_len / LINK_RATE_MIN) as u64);
         // The new set asks for one more piece before it stores this one, so the deadline never shrinks.
         export.deadline = export.deadline.max(Instant::now() + UNDO_AFTER.max(transfer));
-        Ok(Piece { left: wants_left.then(|| export.pace.bytes_left(export.entry_bytes)), ..piece }.encode())
+        Ok(Piece { left: export.pace.bytes_left(export.entry_bytes), ..piece }.encode())
     }
 
     async fn begin_export(&self, id: u64) -> Result<()> {

@@ -266,7 +266,7 @@ impl Cluster {
             if fetched.piece.reached > 0 {
                 let lag = lag.get_or_insert_with(Lag::new);
                 let why = "clients write to the moving slots as fast as they are copied";
-                match lag.is_overdue(fetched.piece.left.unwrap_or(0)) {
+                match lag.is_overdue(fetched.piece.left) {
                     false => import.progress.unblock(),
                     true => import.progress.block(why, None),
                 }
@@ -287,7 +287,7 @@ impl Cluster {
             .and_then(Piece::decode)
             .map_err(|why| Error::new(Code::Behind, format!("{from} does not send the entries: {why}")))?;
         let answered = moment.to_system(self.node.engine().now());
-        let skew = piece.now.map(|now| Skew::measure(moment.now(), now, answered)).unwrap_or_default();
+        let skew = Skew::measure(moment.now(), piece.now, answered);
         Ok(Fetched { piece, skew, moment })
     }
 
@@ -301,7 +301,7 @@ impl Cluster {
         self.change_entries(import.attempt, len, move |engine| engine.take_in_with(&entries, to_engine))
             .await
             .inspect_err(|error| self.note_if_full(import.listed, error))?;
-        import.progress.set_bytes(import.bytes, left);
+        import.progress.set_bytes(import.bytes, Some(left));
         Ok(reached)
     }
 

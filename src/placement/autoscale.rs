@@ -209,7 +209,7 @@ impl Curve {
 pub(crate) struct Load {
     /// The use of the set's memory, its resident memory and its entries, where it has such a limit.
     pub fills: [Option<Fill>; 3],
-    /// The use of the disk capacity for entries. Release 0.2.0 omits it.
+    /// The use of the disk capacity for entries.
     pub disk: Option<Fill>,
     pub curve: Option<Curve>,
     /// The number of the set's slots, once it has removed the keys of all others.

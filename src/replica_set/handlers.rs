@@ -177,15 +177,7 @@ impl Answer for PeerHandlers {
     }
 
     fn status(&self) -> Reporting<'_> {
-        Box::pin(async {
-            let told = self.ask_leader().await;
-            let mut status = self.own_status();
-            // A primary of preview 2 leaves out some fields.
-            for (name, value) in told.iter().filter_map(Value::as_object).flatten() {
-                status[name] = value.clone();
-            }
-            status
-        })
+        Box::pin(async { self.ask_leader().await.unwrap_or_else(|| self.own_status()) })
     }
 
     fn add(&self, node: Address, replaces: Option<String>) -> Changing<'_> {

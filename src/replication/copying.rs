@@ -75,7 +75,7 @@ impl Copying {
         }
     }
 
-    /// Notes that the source still prepares its snapshot. An earlier release reports no `steps`, and is trusted.
+    /// Notes that the source still prepares its snapshot. It is trusted until its lease reports `steps`.
     pub(super) fn waited_for_snapshot(&mut self, steps: Option<u64>) {
         let has_advanced = std::mem::replace(&mut self.snapshot_steps, steps) != steps || steps.is_none();
         if has_advanced && !self.lacks_room && self.snapshot_failures < SNAPSHOT_FAILURES_MAX {

@@ -23,7 +23,6 @@ pub(crate) struct Status<S = SetStatus> {
     pub replica_set: bool,
     #[schemars(with = "Verdict")]
     pub verdict: Option<AnyVerdict>,
-    /// The operations. `None` from release 0.2.0, which lists none.
     #[schemars(with = "Vec<Operation>", description = "The running operations.")]
     pub operations: Option<Vec<Operation>>,
     #[schemars(with = "u16")]

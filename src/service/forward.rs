@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::{
     Service,
-    call::{Context, Kind, Seq},
+    call::{Context, Kind},
     hot_copies::{Source, is_plain_read},
 };
 use crate::{
@@ -32,7 +32,6 @@ use crate::{
         Lsn, Node, Topology,
         replication::{Advertised, Link},
     },
-    placement::FIRST,
     sync::Mutex,
 };
 
@@ -155,12 +154,6 @@ pub(crate) fn is_from_member(request: &HeaderMap) -> bool {
     request.get(FORWARDED_BY).is_some_and(|by| by == MEMBER || by == MEMBER_AGAIN)
 }
 
-/// Parses the LSN of a write. Returns `None` if the primary forwarded the write to another set.
-fn own_lsn(text: &str, own_set: Option<u16>) -> Option<Lsn> {
-    let seq = Seq::parse(text)?;
-    seq.set.is_none_or(|set| set == own_set.unwrap_or(FIRST)).then_some(Lsn(seq.lsn))
-}
-
 impl Service {
     /// Tells the member that forwarded a write which LSN to wait for before it passes the reply on, so that its client reads its own
     /// write there.
@@ -258,14 +251,9 @@ impl Service {
             })?;
         // The member that the client has asked waits for the write.
         if node.log().is_member() && kind.changes_state() && hop.by != MEMBER_AGAIN {
-            // A primary that runs preview 2 sends only the LSN of a single write.
-            let lsn = reply
-                .headers_mut()
-                .remove(COVERED_BY)
-                .or_else(|| reply.headers().get(name::header::SEQ).cloned());
-            let own_set = node.topology().placement().map(|placement| placement.own);
-            if let Some(lsn) = lsn.and_then(|lsn| own_lsn(lsn.to_str().ok()?, own_set)) {
-                node.log().wait_for_forwarded(lsn).await;
+            let lsn = reply.headers_mut().remove(COVERED_BY);
+            if let Some(lsn) = lsn.and_then(|lsn| lsn.to_str().ok()?.parse().ok()) {
+                node.log().wait_for_forwarded(Lsn(lsn)).await;
             }
         }
         Ok(reply)
@@ -308,18 +296,5 @@ impl Service {
             .entry((thread::current().id(), to.clone()))
             .or_insert_with(|| Arc::new(Client::new(to.clone(), None)))
             .clone()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lsn_of_another_set_is_not_awaited() {
-        assert_eq!(
-            ["7", "7.1", "7.2"].map(|text| own_lsn(text, Some(1))),
-            [Some(Lsn(7)), Some(Lsn(7)), None]
-        );
     }
 }

@@ -168,7 +168,6 @@ impl Service {
         (method, mut target, body, more): Message,
     ) -> Result<Response<Body>> {
         let kind = if method == Method::GET { Kind::Read } else { Kind::Write };
-        // A node of an earlier release refuses the parameter.
         if call.database != 0 {
             target += &format!("{}db={}", if target.contains('?') { '&' } else { '?' }, call.database);
         }

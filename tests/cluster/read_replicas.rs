@@ -191,6 +191,43 @@ fn a_replica_of_a_set_without_stored_sources_is_promoted_only_by_force() {
 }
 
 #[test]
+fn a_replica_with_a_sibling_but_without_stored_sources_needs_force() {
+    let mut primary = Node::start(&[]);
+    let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&second, &first));
+    restart_without_sources(&mut second, &mut primary);
+    first.run("promote").is(0, &[]);
+    second.run("promote").is(2, &["takes writes for this data"]);
+    first.kill();
+    second.run("promote").is(2, &["promote --force"]);
+}
+
+#[test]
+fn the_end_of_a_broken_chain_without_stored_sources_is_promoted_only_by_force() {
+    let mut primary = Node::start(&[]);
+    let mut middle = replica_of(&primary);
+    let mut end = replica_of(&middle);
+    eventually(|| has_stored(&end, &primary));
+    restart_without_sources(&mut end, &mut middle);
+    end.run("promote").is(2, &["promote --force"]);
+    primary.kill();
+    end.run("promote --force").is(0, &[]);
+}
+
+#[test]
+fn a_promoted_replica_still_warns_of_its_promoted_sibling_after_a_restart() {
+    let mut primary = Node::start(&[]);
+    let [mut first, second] = [(); 2].map(|()| replica_of(&primary));
+    eventually(|| has_stored(&first, &second));
+    primary.kill();
+    first.run("promote").is(0, &[]);
+    first.kill();
+    second.run("promote").is(0, &[]);
+    first.serve();
+    eventually(|| first.health().contains("another server takes writes"));
+}
+
+#[test]
 fn a_replica_of_a_lone_primary_without_stored_sources_needs_no_force() {
     let mut primary = Node::start(&[]);
     let mut replica = replica_of(&primary);

@@ -148,10 +148,20 @@ fn start_old_peer() -> String {
 #[test]
 fn older_data_stays_unchanged_while_a_peer_runs_a_release_before_0_3() {
     let (mut node, peer) = (with_old_data(), start_old_peer());
+    node.run_offline("cluster attach").is(0, &[]);
     let before = manifests(&node);
     for flag in ["--join", "--replica-of"] {
         let said = node.set_flags(&[flag, &peer]).refused().ok().unwrap_err();
         assert!(said.contains(&peer) && said.contains("to 0.3.0 first, or stop all nodes"), "{said}");
         assert!(manifests(&node) == before, "{flag}");
     }
+}
+
+#[test]
+fn a_copy_of_older_data_opens_while_its_original_runs_a_release_before_0_3() {
+    let (mut copy, peer) = (with_old_data(), start_old_peer());
+    let said = copy.set_flags(&["--replica-of", &peer]).refused().ok().unwrap_err();
+    assert!(said.contains("to 0.3.0 first"), "a seed for a read replica is no detached copy: {said}");
+    copy.set_flags(&["--join", &peer]).serve();
+    assert_eq!(format_of(&copy), 4);
 }

@@ -15,7 +15,7 @@ use crate::{
     error::{Code, Error, Result},
     node::{
         Node, Role,
-        role::Decision,
+        role::{Decision, origin::Origin},
         upgrade::{FORMAT_MIN, UPGRADE_PATH},
     },
     replica_set::{
@@ -35,7 +35,7 @@ const MEMORY_ONLY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// # Errors
 /// `Unsupported` if a node that this one knows runs a release that could not read the data afterwards.
 pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<&PeerKey>) -> Result<()> {
-    let (engine, peers) = (&config.engine, &config.peers);
+    let engine = &config.engine;
     // The engine reports a MANIFEST that cannot be read.
     let Ok(Some((manifest, _))) = ManifestStore::load(vfs, &engine.data_dir) else { return Ok(()) };
     let version = manifest.current().format_version();
@@ -43,11 +43,11 @@ pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<
         return Ok(());
     }
     let stored = Decision::load(&**vfs, &engine.data_dir)?;
-    let members =
-        stored.membership.and_then(|membership| membership.set).into_iter().flat_map(|set| set.members);
-    let mut known: Vec<Address> = members.filter_map(|(_, member)| member.http.parse().ok()).collect();
-    known.extend(peers.members.iter().chain(&peers.join).chain(&peers.replica_of).cloned());
-    known.extend(stored.follows.into_iter().chain(stored.replicas));
+    let known = match Origin::find(vfs, &engine.data_dir, None)? {
+        Origin::Original | Origin::Attached => known_nodes(stored, config),
+        // A copy must not call the nodes of its original. It may seed a new read replica, though.
+        _ => config.peers.replica_of.iter().filter(|_| !stored.has_followed()).cloned().collect(),
+    };
     let answers = tool::runtime()?.block_on(join_all(known.iter().map(|node| status_of(node, key))));
     for (node, answer) in known.iter().zip(answers) {
         if answer.is_ok_and(|status| status.is_before_0_3()) {
@@ -65,6 +65,15 @@ pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<
         );
     }
     Ok(())
+}
+
+/// The nodes that the flags and `ROLE` name. The other sets of a cluster are known only once the data is open.
+fn known_nodes(stored: Decision, Config { peers, .. }: &Config) -> Vec<Address> {
+    let set = stored.membership.and_then(|membership| membership.set);
+    let members =
+        set.into_iter().flat_map(|set| set.members).filter_map(|(_, member)| member.http.parse().ok());
+    let flags = peers.members.iter().chain(&peers.join).chain(&peers.replica_of).cloned();
+    members.chain(flags).chain(stored.follows).chain(stored.replicas).collect()
 }
 
 /// Marks a new replica set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no

@@ -56,20 +56,14 @@ async function poll() {
   // Before the others: a wrong key should count as one guess, not as five.
   const stats = await read('v1/stats');
   const [overview, durability, history, hot, slow] = await Promise.all([
-    read('cluster/overview').catch(unlessMissing), read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
+    read('cluster/overview'), read('v1/durability'), read('v1/history'), read('v1/hotkeys'), slowRequests(),
   ]);
   return { health, stats, overview, durability, history, hot, slow };
 }
 
-/** During an upgrade, a load balancer may lead to a node of release 0.2.0, which has no overview. */
-function unlessMissing(error) {
-  if (error.status !== 404) throw error;
-  return null;
-}
-
 function show({ health, stats, overview, durability, history, hot, slow }) {
   const isMember = stats.server.acks !== null;
-  const facts = { verdict: (overview ?? health).verdict, durability, isMember, lost: isMember ? [] : lost(stats.replication), here: location.origin };
+  const facts = { verdict: overview.verdict, durability, isMember, lost: isMember ? [] : lost(stats.replication), here: location.origin };
   showVerdict(judge(facts));
   at('unlock').hidden = true;
   at('forget').hidden = !hasSecret();
@@ -79,11 +73,11 @@ function show({ health, stats, overview, durability, history, hot, slow }) {
   showFacts(facts);
   showOverview(overview);
   showHistory(history, stats.entries.max_bytes, Boolean(stats.tier));
-  showSizing(stats.prediction, stats.entries, overview?.autoscale);
+  showSizing(stats.prediction, stats.entries, overview.autoscale);
   showHot(hot);
   showSlow(slow);
   showTier(stats.tier);
-  showItems(stats.entries, overview?.sets.length > 1, stats.server.key_prefix ?? '');
+  showItems(stats.entries, overview.sets.length > 1, stats.server.key_prefix ?? '');
 }
 
 /** Without an overview its sections are hidden, because old roles and states could contradict the verdict. */

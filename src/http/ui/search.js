@@ -13,7 +13,7 @@ const PATIENCE_MS = 3_000;
 const NAMES = new Intl.Collator('en', { numeric: true });
 
 /**
- * Leaves out defaults, which nodes of an earlier release would refuse.
+ * Leaves out defaults.
  * @param {Parameters} parameters
  */
 export function queryOf(parameters) {

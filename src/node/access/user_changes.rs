@@ -138,7 +138,7 @@ impl Access {
                 has_paused = true;
             }
             let caller = by.map(Pass::caller);
-            // A primary of release 0.2.0 checks only that these are its users.
+            // The node that stores them checks again.
             caller.iter().try_for_each(|caller| self.check_user(caller, &before))?;
             let current = match self.way_to_users() {
                 Some(way) => way.forward(next.clone(), caller.clone()).await?,

@@ -87,7 +87,7 @@ pub(crate) struct SetState {
     pub zones: ZoneState,
     pub sizing: Option<Sizing>,
     pub operations: Vec<Operation>,
-    /// The last known members. Release 0.2.0 reports none.
+    /// The last known members.
     pub members: Vec<MemberState>,
     /// No node of the set has answered.
     #[serde(skip)]
@@ -95,7 +95,7 @@ pub(crate) struct SetState {
     /// The first set does not answer the reporting node at the addresses in its map.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub misses_first: bool,
-    /// Those addresses. Earlier releases report none.
+    /// Those addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub first_nodes: Vec<Address>,
     /// The address of the primary, if it has answered.

@@ -27,11 +27,11 @@ const REPLACEMENTS_MAX: u32 = 2;
 /// The snapshot that is being taken or verified: the LSN that it must exceed, and its description.
 pub(super) type Preparing = Mutex<Option<(Lsn, oneshot::Receiver<Result<Option<Vec<u8>>>>)>>;
 
-/// The fields that a backup needs in addition to the [`Status`]. Preview 2 sends none of them.
+/// The fields that a backup needs in addition to the [`Status`].
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub(crate) struct ForBackup {
-    /// False for preview 2.
+    /// Always true. Without it, the tool of 0.3.0 takes this node for an older one.
     pub is_reported: bool,
     /// The committed placement.
     pub placement: Option<Placement>,

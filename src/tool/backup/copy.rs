@@ -63,8 +63,6 @@ pub(crate) struct Outcome {
     pub part: Option<(u16, usize)>,
     /// Log was pruned before it was copied.
     pub has_gap: bool,
-    /// The node does not say whether it is current, or in a cluster.
-    pub is_of_earlier_release: bool,
     /// Why the backup is not complete and current.
     pub doubt: Option<String>,
 }
@@ -209,7 +207,6 @@ impl Job {
             };
         }
         let mut outcome = to.commit(source.current_at, None, forget_before).await?;
-        outcome.is_of_earlier_release = !source.more.is_reported;
         outcome.part =
             source.more.placement.as_ref().map(|placement| (placement.own, placement.map.sets.len()));
         if source.more.staleness_ms > STALE_MS {
@@ -283,7 +280,7 @@ impl Job {
         let placement = first.more.placement.ok_or_else(|| {
             Error::new(
                 Code::Unsupported,
-                "the first set runs an earlier release: upgrade it, or back up each set with --one-set",
+                "the first set reports no cluster map: back up each set with --one-set",
             )
         })?;
         take_newer(map, placement.map);

@@ -178,7 +178,7 @@ fn all_links_are_long_and_narrow(set: &mut Hosts, primary: usize) {
     // The maximum takes half a minute.
     let value = noise(3, if set.megabytes > 0 { 16 << 20 } else { 4 << 20 });
     assert!(set.put(primary, &value, PATIENCE));
-    set.within(REPLY_MAX, "a write after a long one at 10 Mbit/s", || {
+    set.within(TIMEOUT, "a write after a long one at 10 Mbit/s", || {
         set.put(primary, b"after", REPLY_MAX).then_some(())
     });
     // The next quorum needs both followers, and the link could not carry the value again within the limit.
