@@ -34,6 +34,17 @@ fn components(disk: &SimDisk, clock: Arc<dyn Clock>) -> Components {
 }
 
 impl Node {
+    /// Stands in for the committer thread until `work` ends.
+    pub(crate) async fn committing<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match tokio::time::timeout(std::time::Duration::from_millis(1), &mut work).await {
+                Ok(done) => return done,
+                Err(_) => self.engine().step().unwrap(),
+            }
+        }
+    }
+
     pub(crate) fn simulated() -> Node {
         Node::simulated_on(&SimDisk::new())
     }

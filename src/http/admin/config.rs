@@ -102,7 +102,7 @@ mod tests {
     async fn one_body_changes_several_settings() {
         let node = Node::simulated();
         let body = br#"{"eviction":"wtinylfu","max_memory":"1MiB","rate_limit":7,"log_level":null}"#;
-        parse(&node, body).unwrap().apply(&node, "a test", None).await.unwrap();
+        node.committing(parse(&node, body).unwrap().apply(&node, "a test", None)).await.unwrap();
         assert_eq!(
             (policy_name(node.storage().eviction()), node.storage().stats().max_bytes),
             ("wtinylfu", Some(1 << 20))

@@ -537,7 +537,7 @@ mod tests {
         assert_eq!(node.log().role(), Role::Replica);
         assert_eq!(node.log().upstream().unwrap().primary, "a:1".parse().unwrap(), "it still follows");
         disk.set_read_only(false);
-        promote().await.unwrap();
+        node.committing(promote()).await.unwrap();
         assert_eq!(Decision::load(&disk, node.storage().data_dir()).unwrap().primary(None), None);
     }
 
@@ -558,7 +558,7 @@ mod tests {
             );
             node.log().replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
         };
-        tokio::join!(node.promote(false), follow).0.unwrap();
+        tokio::join!(node.committing(node.promote(false)), follow).0.unwrap();
         assert_eq!(node.topology().decision().unwrap().primary(None), None);
     }
 
