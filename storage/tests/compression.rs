@@ -87,7 +87,7 @@ fn every_value_survives_every_stop_and_every_change_of_the_codec() {
 #[test]
 fn a_batch_compresses_its_values_too() {
     let engine = Lab::new(compressing(Some(Codec::Zstd), Fsync::Always)).open().unwrap();
-    let (a, b) = (text(1, 4000), text(2, 100));
+    let (a, b) = (text(1, 4000), text(2, 400));
     let ops = [
         BatchOp { key: "a".into(), action: Action::Put(Write::new(&a)) },
         BatchOp { key: "a".into(), action: Action::Touch(Expiry::Never, Condition::Present) },

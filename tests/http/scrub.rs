@@ -7,7 +7,7 @@ use std::{fs, sync::Arc, time::Duration};
 use emberkeep_storage::{Components, internal::sim::clock::SimClock};
 
 use super::fixture::Server;
-use crate::support::{damage::flip, wait::wait_up_to};
+use crate::support::{damage::flip, wait::wait_for};
 
 #[test]
 fn a_damaged_snapshot_is_repaired_while_the_server_runs_and_health_warns() {
@@ -25,7 +25,9 @@ fn a_damaged_snapshot_is_repaired_while_the_server_runs_and_health_warns() {
     assert_eq!(server.get("/health").json()["status"], "ok");
 
     let scrub = || server.get("/v1/stats").json()["scrub"].clone();
-    wait_up_to(Duration::from_secs(30), "the repair", || {
+    // The first round begins after an hour.
+    clock.advance(Duration::from_secs(3600));
+    wait_for("the repair", || {
         clock.advance(Duration::from_secs(60));
         let found = scrub();
         if found["repaired"] == 1 { Ok(()) } else { Err(found) }

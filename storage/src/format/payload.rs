@@ -18,8 +18,8 @@
 //! ```
 
 use super::{
-    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_FLUSHES, FORMAT_VERSION_MOVES,
-    FORMAT_VERSION_RENAMES,
+    Defect, FORMAT_VERSION, FORMAT_VERSION_COLLECTIONS, FORMAT_VERSION_FLUSHES, FORMAT_VERSION_LATEST,
+    FORMAT_VERSION_MOVES, FORMAT_VERSION_RENAMES,
     collection::Tag,
     frame::{Frame, Kind},
     op::{Key, Op, decode_key},
@@ -273,7 +273,7 @@ impl Payload<'_> {
 /// The format version that a configuration needs. The server begins it with any version above 1.
 pub(crate) fn version_of_config(bytes: &[u8]) -> u16 {
     match bytes.strip_prefix(br#"{"format":"#) {
-        Some([digit @ b'2'..=b'4', b',', ..]) => (digit - b'0').into(),
+        Some([digit @ b'2'..=b'9', b',', ..]) => FORMAT_VERSION_LATEST.min((digit - b'0').into()),
         _ => FORMAT_VERSION,
     }
 }
