@@ -82,7 +82,7 @@ pub fn share_heap() {
     }
 }
 
-/// Reserves space for exactly `additional` more bytes, which the caller is about to write. From [`MAPPED_MIN`] on, their
+/// Reserves space for exactly `additional` more bytes, which the caller is about to write. From `MAPPED_MIN` on, their
 /// pages are requested with one system call per MiB instead of a fault for each.
 pub fn reserve_resident(buffer: &mut Vec<u8>, additional: usize) {
     buffer.reserve_exact(additional);

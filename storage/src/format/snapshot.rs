@@ -308,7 +308,7 @@ pub enum Block<'a> {
 }
 
 /// The length of the block or footer that begins with these bytes, as its header states it. Nothing
-/// is verified, but the result is at most [`BLOCK_LEN_MAX`].
+/// is verified, but the result is at most `BLOCK_LEN_MAX`.
 pub fn block_len_claimed(head: &[u8; BLOCK_HEADER_LEN]) -> usize {
     if head.iter().all(|b| *b == 0) {
         return BLOCK_HEADER_LEN + SNAPSHOT_EDGE_LEN;

@@ -107,13 +107,13 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Writes the buffers one behind the other; may be short. Extends the file if need be.
     fn write_at(&self, offset: u64, bufs: &[IoSlice<'_>]) -> io::Result<usize>;
     /// As [`write_at`](Self::write_at), for bytes that will not be read soon. They bypass the page cache
-    /// if the system can do that and offset, length and address are multiples of [`DIRECT_ALIGN`]. No
+    /// if the system can do that and offset, length and address are multiples of `DIRECT_ALIGN`. No
     /// other thread may use the file meanwhile.
     fn write_past_cache(&self, offset: u64, buf: &[u8]) -> io::Result<usize> {
         self.write_at(offset, &[IoSlice::new(buf)])
     }
     /// Lets all further reads and writes bypass the page cache, and returns whether the system can do that. Their offsets, lengths
-    /// and addresses must then be multiples of [`DIRECT_ALIGN`].
+    /// and addresses must then be multiples of `DIRECT_ALIGN`.
     fn bypass_cache(&self) -> bool {
         false
     }
