@@ -47,11 +47,15 @@ fn role_file(node: &Node) -> String {
     fs::read_to_string(node.data_dir.join("ROLE")).unwrap()
 }
 
-/// As [`restart_without`], with the file `ROLE` of older data, which has no sources.
-fn restart_without_sources(replica: &mut Node, followed: &mut Node) {
+/// As [`restart_without`], with the file `ROLE` of older data, which has no sources. It lists a `third` node with
+/// the same data among the replicas.
+fn restart_without_sources(replica: &mut Node, followed: &mut Node, third: Option<&Node>) {
     replica.kill();
     let mut role: serde_json::Value = serde_json::from_str(&role_file(replica)).unwrap();
     role.as_object_mut().unwrap().remove("sources");
+    if let Some(third) = third {
+        role["replicas"] = serde_json::json!([third.url()]);
+    }
     fs::write(replica.data_dir.join("ROLE"), role.to_string()).unwrap();
     restart_without(replica, followed);
 }
@@ -182,7 +186,7 @@ fn health_warns_on_both_sides_when_a_set_returns_after_its_read_replica_was_prom
 fn a_replica_of_a_set_without_stored_sources_is_promoted_only_by_force() {
     let mut set = Cluster::set(&[]);
     let mut replica = replica_of(&set[0]);
-    restart_without_sources(&mut replica, &mut set[0]);
+    restart_without_sources(&mut replica, &mut set[0], None);
     replica.run("promote").is(2, &["promote --force"]);
     assert!(replica.say("REPLICAOF NO ONE").contains("promote --force"));
     (1..3).for_each(|node| set[node].kill());
@@ -195,7 +199,7 @@ fn a_replica_with_a_sibling_but_without_stored_sources_needs_force() {
     let mut primary = Node::start(&[]);
     let [mut first, mut second] = [(); 2].map(|()| replica_of(&primary));
     eventually(|| has_stored(&second, &first));
-    restart_without_sources(&mut second, &mut primary);
+    restart_without_sources(&mut second, &mut primary, Some(&first));
     first.run("promote").is(0, &[]);
     second.run("promote").is(2, &["takes writes for this data"]);
     first.kill();
@@ -208,7 +212,7 @@ fn the_end_of_a_broken_chain_without_stored_sources_is_promoted_only_by_force() 
     let mut middle = replica_of(&primary);
     let mut end = replica_of(&middle);
     eventually(|| has_stored(&end, &primary));
-    restart_without_sources(&mut end, &mut middle);
+    restart_without_sources(&mut end, &mut middle, Some(&primary));
     end.run("promote").is(2, &["promote --force"]);
     primary.kill();
     end.run("promote --force").is(0, &[]);
@@ -231,7 +235,7 @@ fn a_promoted_replica_still_warns_of_its_promoted_sibling_after_a_restart() {
 fn a_replica_of_a_lone_primary_without_stored_sources_needs_no_force() {
     let mut primary = Node::start(&[]);
     let mut replica = replica_of(&primary);
-    restart_without_sources(&mut replica, &mut primary);
+    restart_without_sources(&mut replica, &mut primary, None);
     replica.run("promote").is(0, &[]);
 }
 
