@@ -65,14 +65,14 @@ static ROWS: LazyLock<Vec<Box<dyn AnyRow>>> = LazyLock::new(|| {
                 (c.engine.max_bytes, c.memory_percent, c.has_derived_limit) = (None, None, false);
                 c.limits.max_bytes.take()
             })
-            .redis("maxmemory", |node, text| match parse_redis_bytes(text).ok_or_else(no_memory_value)? {
-                0 => Ok(node.storage().stats().max_bytes.map(|_| NO_LIMIT)),
-                max => max_memory(node, max),
+            .redis("maxmemory", |node, text| {
+                max_memory(
+                    node,
+                    Some(parse_redis_bytes(text).ok_or_else(no_memory_value)?).filter(|max| *max != 0),
+                )
             })
             .http("max_memory", json!("2GiB"), |node, value| {
-                let what = "the memory limit can be changed, but not lifted, while the server runs";
-                let max = MemoryLimit::parse(&typed::<String>(value)?)?.bytes()?;
-                max_memory(node, max.ok_or_else(|| Error::invalid(what))?)
+                max_memory(node, MemoryLimit::parse(&typed::<String>(value)?)?.bytes()?)
             })
             .boxed(),
         Row::<u64>::new("max-items", Scope::Set(|values, max| values.max_items = Some(max)))
@@ -188,7 +188,9 @@ fn policy(text: &str) -> Result<Option<String>> {
     Policy::parse(text).map(|policy| Some(policy.name().to_owned()))
 }
 
-fn max_memory(node: &Node, max: u64) -> Result<Option<u64>> {
+/// A `max` of `None` lifts the limit.
+fn max_memory(node: &Node, max: Option<u64>) -> Result<Option<u64>> {
+    let Some(max) = max else { return Ok(node.storage().stats().max_bytes.map(|_| NO_LIMIT)) };
     Settings { max_bytes: Some(max), ..node.storage().settings().clone() }
         .validate()
         .map_err(Error::from_engine)?;

@@ -32,6 +32,13 @@ fn mount(node: &Node) -> PathBuf {
 }
 
 #[test]
+fn a_startup_that_stores_its_flags_waits_for_a_segment_after_the_migration() {
+    let mut node = early("killed");
+    node.set_flags(&["--never-evict", "a:"]).serve();
+    assert!(node.say("CONFIG GET never-evict").contains("a:"));
+}
+
+#[test]
 fn the_tools_name_the_early_format_and_the_server_migrates_it() {
     let mut node = early("killed");
     let before = contents(&node.data_dir);

@@ -163,5 +163,22 @@ fn a_copy_of_older_data_opens_while_its_original_runs_a_release_before_0_3() {
     let said = copy.set_flags(&["--replica-of", &peer]).refused().ok().unwrap_err();
     assert!(said.contains("to 0.3.0 first"), "a seed for a read replica is no detached copy: {said}");
     copy.set_flags(&["--join", &peer]).serve();
-    assert_eq!(format_of(&copy), 4);
+    copy.says("the data has format version 1 and gets 4");
+}
+
+#[test]
+fn the_limit_of_items_is_stored_once_the_data_has_version_5() {
+    for members in [1, 3] {
+        let nodes =
+            Cluster::plan(&Site::new(), &[members], &["--format-version=4", "--max-items=30"]).start();
+        nodes[0].insist("PUT", "/v1/keys/k", b"");
+        nodes[0].run("cluster upgrade").is(0, &[]);
+        let mut copies = 0..;
+        eventually(|| {
+            let (site, copy) = (&nodes[0].site, format!("copy{}", copies.next().unwrap()));
+            site.run(&format!("backup {} --file {copy}.ekb", nodes[0].url())).is(0, &[]);
+            site.run(&format!("restore {copy}.ekb --to {copy}")).is(0, &[]);
+            site.start(&copy, &[]).json("/v1/config")["max_items"] == 30
+        });
+    }
 }

@@ -88,7 +88,6 @@ mod tests {
             ("{\"eviction\":\"lru\",\"fsync\":\"never\"}", "fsync"),
             ("{\"max_bytes\":1}", "max_memory"),
             ("{\"max_memory\":\"lots\"}", "such as 60%"),
-            ("{\"max_memory\":\"none\"}", "not lifted"),
             ("{\"eviction\":\"arc\"}", "\"arc\" known=[s3fifo lru lfu"),
             ("{\"eviction\":\"custom\"}", "custom"),
             ("{\"eviction\":5}", "expected a string"),
@@ -108,5 +107,8 @@ mod tests {
             ("wtinylfu", Some(1 << 20))
         );
         assert_eq!(node.access().rate_limit(), Some(7));
+        let lift = parse(&node, br#"{"max_memory":"none"}"#).unwrap();
+        node.committing(lift.apply(&node, "a test", None)).await.unwrap();
+        assert_eq!(node.storage().stats().max_bytes, None);
     }
 }

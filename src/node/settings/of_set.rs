@@ -214,7 +214,8 @@ impl LiveSettings {
         let mut settled = None;
         loop {
             tokio::time::sleep(KEEP_EVERY).await;
-            let inputs = (self.stored_settings(), self.flags(), self.log.role());
+            let inputs =
+                (self.stored_settings(), self.flags(), self.log.role(), self.config.format_version());
             if settled.as_ref() != Some(&inputs) {
                 settled = self.settle(Values::default()).await.or_else(accept_excess).ok().map(|()| inputs);
             }
