@@ -201,7 +201,17 @@ pub struct Operation {
 }
 /// Nested message and enum types in `Operation`.
 pub mod operation {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Unspecified = 0,
@@ -465,10 +475,10 @@ pub mod cache_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct CacheClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -488,18 +498,22 @@ pub mod cache_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> CacheClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CacheClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CacheClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -542,7 +556,11 @@ pub mod cache_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Get");
             let mut req = request.into_request();
@@ -557,7 +575,11 @@ pub mod cache_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Put");
             let mut req = request.into_request();
@@ -572,9 +594,15 @@ pub mod cache_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Delete");
+            let path = http::uri::PathAndQuery::from_static(
+                "/emberkeep.v1.Cache/Delete",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("emberkeep.v1.Cache", "Delete"));
             self.inner.unary(req, path, codec).await
@@ -583,15 +611,25 @@ pub mod cache_client {
         pub async fn increment(
             &mut self,
             request: impl tonic::IntoRequest<super::IncrementRequest>,
-        ) -> std::result::Result<tonic::Response<super::IncrementResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::IncrementResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Increment");
+            let path = http::uri::PathAndQuery::from_static(
+                "/emberkeep.v1.Cache/Increment",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("emberkeep.v1.Cache", "Increment"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("emberkeep.v1.Cache", "Increment"));
             self.inner.unary(req, path, codec).await
         }
         /// Changes only the TTL of a key. NOT_FOUND if there is none.
@@ -602,7 +640,11 @@ pub mod cache_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Touch");
             let mut req = request.into_request();
@@ -617,7 +659,11 @@ pub mod cache_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Batch");
             let mut req = request.into_request();
@@ -628,12 +674,18 @@ pub mod cache_client {
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::WatchResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/emberkeep.v1.Cache/Watch");
             let mut req = request.into_request();
