@@ -20,6 +20,8 @@ from typing import Any
 from harness import Client, Process, Site, request, until
 
 PAGES = ["backup", "monitoring", "production", "recovery", "replication", "scaling"]
+# Of these pages, only one section is about operating a server.
+SECTIONS = {"memory": "The limit and the policy"}
 # `journalctl` is skipped, because it needs systemd.
 NOT_HERE = "journalctl"
 KEYS = [f"key{number}" for number in range(40)]
@@ -28,11 +30,11 @@ KEYS = [f"key{number}" for number in range(40)]
 def read_blocks() -> dict[tuple[str, str], list[list[str]]]:
     """Returns the lines of each block, by page and by the first words of its heading."""
     blocks: dict[tuple[str, str], list[list[str]]] = {}
-    for page in PAGES:
+    for page in [*PAGES, *SECTIONS]:
         heading = ""
         for match in re.finditer(r"^#+ ([^\n:]*)|^ *```(\w+)\n(.*?)```", Path(f"docs/{page}.md").read_text(), re.MULTILINE | re.DOTALL):
             heading = match[1] or heading
-            if match[2] in ("sh", "cron"):
+            if match[2] in ("sh", "cron") and SECTIONS.get(page, heading) == heading:
                 lines = [line.strip().removeprefix("*/5 * * * *  /usr/bin/") for line in match[3].strip().splitlines()]
                 blocks.setdefault((page, heading), []).append([line for line in lines if not line.startswith(NOT_HERE)])
     return blocks
