@@ -105,7 +105,7 @@ fn never_syncs_a_log_file_only_when_it_ends() {
     let calls = record(&mut node, &mut load, &["--fsync", "never"], |_| ());
     let run = judged(&calls, &node, false);
     assert_eq!(run.acknowledged, ROUNDS);
-    // The term's first frame is synced, and each file when it is sealed: before it is cut to its length, and
-    // after. (The header is synced while the file is still a spare.)
-    assert_eq!(run.log_syncs(), 1 + 2 * run.new_segments);
+    // The term's first frame and the stored limit are synced, and each file when it is sealed: before it is cut to its length,
+    // and after. (The header is synced while the file is still a spare.)
+    assert_eq!(run.log_syncs(), 2 + 2 * run.new_segments);
 }
