@@ -99,7 +99,7 @@ pub(crate) fn head_of_frames(len: usize) -> [u8; HEAD_LEN] {
 /// The record at the start of `bytes` and its length; `None` if it is not whole yet.
 ///
 /// # Errors
-/// [`Malformed`] as soon as the head cannot be right.
+/// `Malformed` as soon as the head cannot be right.
 pub fn decode(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Malformed> {
     let Some([a, b, c, d, kind]) = bytes.first_chunk::<HEAD_LEN>().copied() else { return Ok(None) };
     let len = u32::from_le_bytes([a, b, c, d]) as usize;

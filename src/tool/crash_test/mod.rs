@@ -71,7 +71,7 @@ pub struct Options {
     pub rounds: u64,
     /// No round begins after this time.
     pub stop_after: Option<Duration>,
-    /// Concurrent clients, from 1 to [`CLIENTS_MAX`].
+    /// Concurrent clients, from 1 to `CLIENTS_MAX`.
     pub clients: u32,
     /// Keys that the clients share, at least 1. Few keys mean much contention.
     pub keys: u32,
