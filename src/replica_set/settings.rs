@@ -45,8 +45,11 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
     loop {
         tick().await;
         let is_primary = handlers.is_primary();
+        // A newer format stores more settings.
+        let format = node.engine().format_version();
         // The flags of the others come with their reports.
         let inputs = Some((
+            format,
             node.engine().config_lsn(),
             node.live().flags(),
             handlers.links.reports.latest(),
@@ -72,7 +75,7 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
             continue;
         }
         let all = handlers.all_flags();
-        let facts = Some((state.0, handlers.known_flags(), all.is_some()));
+        let facts = Some((format, state.0, handlers.known_flags(), all.is_some()));
         if facts != decided {
             let follow = |stored: &mut Stored| match &all {
                 Some(flags) => stored.follow(flags),
