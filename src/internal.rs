@@ -1,4 +1,4 @@
-//! What the binary, the integration tests, the fuzz targets and the benchmarks use. It promises nothing.
+//! The binary, the integration tests, the fuzz targets and the benchmarks use these items. Any release may change them.
 
 #![allow(missing_docs, reason = "the items have theirs")]
 

@@ -1,4 +1,4 @@
-//! What the server and its tools need besides the documented API. It promises nothing, and changes with any release.
+//! The server and its tools use these items besides the documented API. Any release may change them.
 
 #![allow(missing_docs, reason = "the items have theirs")]
 

@@ -43,7 +43,7 @@ pub enum Opening {
     Member(Option<DataSet>),
 }
 
-/// What a server adds to the settings of the engine when it opens the data.
+/// The server passes these options beside the settings of the engine when it opens the data.
 #[derive(Default)]
 pub struct NodeOptions<'a> {
     /// The limits and the policy that were given. `None`: those in the settings. The data may replace them.

@@ -110,14 +110,14 @@ struct OpResult<'a> {
     detail: Option<&'a str>,
     #[serde(flatten)]
     value: ValueText<'a>,
-    /// Of a collection, whose first page is in `value`.
+    /// Only a collection has this field. Its first page is in `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     content_type: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     version: Option<String>,
-    /// Of a value that was read. It is null if the value never expires.
+    /// Only a read returns this field. It is null if the value never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<Option<u64>>,
 }

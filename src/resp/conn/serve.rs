@@ -52,7 +52,7 @@ const SLOTS_POLL: Duration = Duration::from_millis(100);
 /// Connections beyond the limit that can get their error at the same time.
 const TURNED_AWAY_MAX: usize = 32;
 
-/// What the startup has prepared for the port, besides its settings.
+/// The startup passes these resources to the Redis port, besides its settings.
 #[derive(Default)]
 pub struct PortOptions {
     pub(crate) redis_conf: RedisConf,
