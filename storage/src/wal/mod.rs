@@ -57,7 +57,7 @@ use crate::{
         read::{Chain, Scan},
         rewrite_tail::Active,
         spares::Spares,
-        staging::{Body, Permit, RUN_START_FRAME_LEN, SPARES_SET_ASIDE, Space, Staging, Urgency},
+        staging::{Body, Permit, RUN_START_FRAME_LEN, Renewal, SPARES_SET_ASIDE, Space, Staging, Urgency},
     },
     watermark::Watermark,
 };
@@ -433,15 +433,26 @@ impl Wal {
         self.staging.admission(|room| room.is_reserve_used_up)
     }
 
+    /// Whether a new reserve for deletes depends on a snapshot.
+    pub(crate) fn reserve_awaits_snapshot(&self) -> bool {
+        self.staging.admission(|room| room.renewal == Renewal::Snapshot)
+    }
+
+    /// Notes that this snapshot was tried, with the log up to `last`.
+    pub(crate) fn tried_snapshot_for_reserve(&self, last: Lsn) {
+        self.staging.admission(|room| room.renewal.snapshot_tried(last));
+    }
+
     /// Size of the segments that are prepared at present.
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.staging.admission(|room| room.segment_bytes)
     }
 
     /// Sets the bytes that new segments may take, and the bytes that the next snapshot lacks. While it lacks
-    /// any, only deletes are accepted.
-    pub(crate) fn set_space(&self, spendable: u64, missing: u64) {
+    /// any, only deletes are accepted. It can do without `slack` bytes of its room.
+    pub(crate) fn set_space(&self, spendable: u64, missing: u64, slack: u64) {
         self.spares.set_spendable(spendable);
+        self.staging.admission(|room| room.snapshot_slack = slack);
         if self.staging.admission(|room| room.set_missing(missing)) {
             self.staging.wake_for_room();
         }

@@ -123,7 +123,7 @@ impl Spares {
 
     /// Prepares a used file if there is one, else a new file.
     fn prepare(&self, config: &Config, staging: &Staging, wanted: Wanted) -> Result<Spare> {
-        let Wanted { capacity, free_bytes } = wanted;
+        let Wanted { capacity, free_bytes, .. } = wanted;
         let vfs = &*config.vfs;
         let is_pressing = || staging.is_pressing();
         let in_haste: Haste<'_> = if config.manual { None } else { Some(&is_pressing) };
@@ -168,7 +168,7 @@ impl Spares {
                 (staging.admission(|room| room.spare_ready(wanted.capacity)), Ok(true))
             }
             Err(e) => {
-                let unneeded = staging.admission(Admission::spare_failed);
+                let unneeded = staging.admission(|room| room.spare_failed(wanted));
                 // Otherwise only growth failed, which can wait.
                 let is_short = staging.admission(|room| room.space) != Space::Free;
                 (unneeded, if is_short { Err(e) } else { Ok(true) })

@@ -12,6 +12,7 @@
 mod admission;
 mod append;
 pub(crate) mod group;
+mod renewal;
 mod wakeup;
 
 use std::{sync::Arc, task::Waker, time::Duration};
@@ -20,6 +21,7 @@ pub use self::{admission::Urgency, group::Body};
 pub(crate) use self::{
     admission::{Admission, SPARES, SPARES_SET_ASIDE, Space, Wanted},
     group::{Group, Part, RUN_START_FRAME_LEN},
+    renewal::Renewal,
     wakeup::{Gather, Work},
 };
 
@@ -132,7 +134,7 @@ impl Staging {
     pub(crate) fn admit(&self, frame: u64, extra: u64, urgency: Urgency) -> Result<Permit<'_>> {
         let State { log, admission, .. } = &mut *self.lock();
         let free = log.capacity.saturating_sub(log.position.offset);
-        let (bytes, own_segment) = admission.admit(frame, extra, urgency, log.queued(), free)?;
+        let (bytes, own_segment) = admission.admit(frame, extra, urgency, log.queued(), free, log.last)?;
         Ok(Permit { bytes, own_segment, ..self.no_room() })
     }
 

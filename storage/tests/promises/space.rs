@@ -1,5 +1,16 @@
 //! A full disk, and space that was promised to writes.
 
+use std::{
+    convert::Infallible,
+    io::IoSlice,
+    sync::{RwLock, atomic::AtomicBool},
+};
+
+use emberkeep_storage::{
+    Aborted,
+    internal::sim::around::{Around, wrap},
+};
+
 use super::*;
 
 #[test]
@@ -459,4 +470,138 @@ fn a_disk_that_was_filled_takes_writes_again_once_most_of_its_data_is_deleted() 
     book.holds(&engine, &|| "written again".into());
     let again = lab_on(lab.disk.after_kill(), &lab.clock, &lab.settings);
     book.holds(&again.open().unwrap(), &|| "restarted".into());
+}
+
+/// Stalls the preparation of segments while this lock is held, and counts the attempts.
+#[derive(Debug, Default)]
+struct Preparer {
+    stall: RwLock<()>,
+    attempts: AtomicUsize,
+    /// Each write of a snapshot waits for an attempt, and fails if one comes. An allocation that is too large briefly takes all space.
+    competes: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Watched(Arc<Preparer>);
+
+impl Around for Watched {
+    fn allocate(&self, path: &Path, file: &dyn File, len: u64) -> io::Result<bool> {
+        if path.starts_with(Path::new(DIR).join("wal")) {
+            self.0.attempts.fetch_add(1, Ordering::SeqCst);
+            drop(self.0.stall.read());
+        }
+        file.allocate(len)
+    }
+
+    fn write_at(&self, path: &Path, file: &dyn File, at: u64, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+        if path.starts_with(Path::new(DIR).join("snap")) && self.0.competes.load(Ordering::SeqCst) {
+            let before = self.0.attempts.load(Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(60));
+            if self.0.attempts.load(Ordering::SeqCst) != before {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+        }
+        file.write_at(at, bufs)
+    }
+}
+
+/// An engine with threads and this many kilobytes of data, whose last snapshot has just failed because other files fill the disk.
+fn just_filled(kilobytes: usize) -> (SimDisk, Engine, Arc<Preparer>) {
+    let (disk, preparer) = (SimDisk::new(), Arc::<Preparer>::default());
+    disk.stop_recording();
+    let components = Components {
+        vfs: wrap(Arc::new(disk.clone()), Watched(preparer.clone())),
+        clock: Arc::new(SimClock::new()),
+        seed: [1; 32],
+        background: Background::Threads,
+        policy: None,
+    };
+    let engine = Engine::open(small(Fsync::Always), components).unwrap();
+    let mut random = Random::from_seed([1; 32]);
+    // These writes begin a second segment, so the reserve is prepared.
+    for n in 0..20 {
+        engine.ready(1100).wait().unwrap();
+        put(&engine, &format!("key-{}", n % kilobytes), &[(); 1000].map(|()| random.next_u64() as u8));
+    }
+    disk.set_capacity(Some(0));
+    while !engine.stats().disk_full {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    (disk, engine, preparer)
+}
+
+/// Overwrites the record of a consumer. `Overloaded` asks for a retry.
+fn try_consume(engine: &Engine) -> Result<(), ErrorKind> {
+    let mut barrier = AckBarrier::default();
+    let outcome = engine.transact(&mut barrier, |tx| {
+        tx.consumes();
+        tx.put("unacked".into(), &Write::new(&[7; 1000]));
+        Ok::<_, Infallible>(())
+    });
+    match outcome {
+        Ok(()) => engine.wait_for(barrier).wait().map_err(|e| e.kind()),
+        Err(Aborted::NoRoom(_)) => Err(ErrorKind::Overloaded),
+        Err(Aborted::Refused(e)) => Err(e.kind()),
+    }
+}
+
+fn consume(engine: &Engine) -> Result<(), ErrorKind> {
+    loop {
+        match try_consume(engine) {
+            Err(ErrorKind::Overloaded) => std::thread::sleep(Duration::from_millis(1)),
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Regression: consumers were refused during the pause of ten seconds after a snapshot, although the next one would have fitted.
+#[test]
+fn a_consumer_waits_for_the_snapshot_that_renews_its_reserve() {
+    let (disk, engine, _) = just_filled(1);
+    // A snapshot fits, but no segment.
+    disk.set_capacity(Some(used(&disk) + 8000));
+    (0..200).for_each(|n| assert_eq!(consume(&engine), Ok(()), "write {n}"));
+    assert!(engine.has_reserve());
+}
+
+/// Regression: a new reserve took the room of the snapshot, so the log could never be pruned again.
+#[test]
+fn a_snapshot_comes_before_a_new_reserve_if_only_one_of_them_fits() {
+    let (disk, engine, _) = just_filled(10);
+    disk.set_capacity(Some(used(&disk) + 22_000));
+    (0..200).for_each(|n| assert_eq!(consume(&engine), Ok(()), "write {n}"));
+}
+
+#[test]
+fn a_segment_that_cannot_fit_leaves_the_room_to_the_snapshot_that_a_consumer_waits_for() {
+    let (disk, engine, preparer) = just_filled(1);
+    preparer.competes.store(true, Ordering::SeqCst);
+    disk.set_capacity(Some(used(&disk) + 8000));
+    (0..50).for_each(|n| assert_eq!(consume(&engine), Ok(()), "write {n}"));
+}
+
+/// Regression: a consumer that was faster than the preparer was told that the disk is full.
+#[test]
+fn a_consumer_waits_for_a_segment_that_is_being_prepared() {
+    let (disk, engine, preparer) = just_filled(1);
+    let stalled = preparer.stall.write().unwrap();
+    // A segment fits, but not beside the room for a snapshot, so the disk stays full for producers.
+    disk.set_capacity(Some(used(&disk) + 20_000));
+    let refusal = (0..200).find_map(|_| try_consume(&engine).err());
+    drop(stalled);
+    assert_eq!(refusal, Some(ErrorKind::Overloaded));
+    assert_eq!(consume(&engine), Ok(()));
+}
+
+#[test]
+fn a_consumer_is_refused_once_neither_a_snapshot_nor_a_segment_fits() {
+    let (disk, engine, _) = just_filled(1);
+    assert_eq!((0..200).find_map(|_| consume(&engine).err()), Some(ErrorKind::DiskFull));
+    assert_eq!(try_consume(&engine), Err(ErrorKind::DiskFull), "the next one does not wait");
+    assert!(!engine.has_reserve());
+    disk.set_capacity(None);
+    while consume(&engine).is_err() {
+        std::thread::yield_now();
+    }
+    assert!(engine.has_reserve());
 }

@@ -191,13 +191,14 @@ fn checkpoint(core: &Core, stopping: &Stopping) {
     let mut reported = core.checkpointer.last();
     while stopping.sleep(CHECKPOINT_EVERY) {
         rest = rest.saturating_sub(CHECKPOINT_EVERY);
+        let for_reserve = core.wal.reserve_awaits_snapshot();
         let (noted, space) = (core.wal.progress(), core.wal.space());
         // While it is short, writes wait for this snapshot.
-        if !rest.is_zero() && space != Space::Short {
+        if !rest.is_zero() && space != Space::Short && !for_reserve {
             continue;
         }
         let for_space = space != Space::Free || core.disk_low();
-        if !(core.checkpoint_due() || for_space && core.snapshot_would_free()) {
+        if !(for_reserve || core.checkpoint_due() || for_space && core.snapshot_would_free()) {
             if space == Space::Short {
                 // Log readers may hold segments that no start needs.
                 let has_pruned = core.prune_log() > 0;
@@ -230,5 +231,8 @@ fn checkpoint(core: &Core, stopping: &Stopping) {
         };
         reported = core.checkpointer.last();
         compacted(core, frees);
+        if for_reserve {
+            core.wal.tried_snapshot_for_reserve(noted.1);
+        }
     }
 }

@@ -20,6 +20,8 @@ use crate::{
 
 /// Maximum size of an empty snapshot.
 const SNAPSHOT_FILES_BYTES: u64 = 64 << 10;
+/// The room for a snapshot exceeds the data by one part in this many.
+const SLACK_PART: u64 = 8;
 /// The disk space for a byte of data: in the last snapshot, and with some slack in the next one.
 const SNAPSHOTS_COST: f64 = 2.125;
 /// The disk space for a cold byte, with the garbage that compaction leaves.
@@ -137,7 +139,7 @@ impl Core {
         let margin = self.member_margin(spendable);
         self.disk.spendable.store(spendable.saturating_sub(margin), Relaxed);
         self.disk.member_margin.store(margin, Relaxed);
-        self.wal.set_space(spendable.saturating_sub(margin), wanted.saturating_sub(free));
+        self.wal.set_space(spendable.saturating_sub(margin), wanted.saturating_sub(free), data / SLACK_PART);
         self.disk.lacks_snapshot_room.store(free < data + SNAPSHOT_FILES_BYTES, Relaxed);
         if let Some(tier) = self.tier_on_this_disk() {
             // The tier may use the slack of the snapshot. So writers wait for the log to be pruned before a spill fails.
@@ -237,7 +239,7 @@ impl Core {
     /// growth until the next check.
     pub(super) fn next_snapshot_bytes(&self) -> u64 {
         let data = self.index.budget().used().bytes;
-        data + data / 8 + SNAPSHOT_FILES_BYTES
+        data + data / SLACK_PART + SNAPSHOT_FILES_BYTES
     }
 
     /// The free bytes, and those that a running snapshot has taken of its reserve.

@@ -40,7 +40,7 @@ impl Bucket {
 pub(crate) struct Pace<'a> {
     core: &'a Core,
     bucket: Bucket,
-    /// Writes wait for a snapshot while space is short.
+    /// Writes wait for a snapshot while space is short, and deletes for their reserve.
     is_snapshot: bool,
 }
 
@@ -67,7 +67,9 @@ impl<'a> Pace<'a> {
         if self.is_snapshot {
             self.core.checkpointer.note_step();
         }
-        let is_urgent = self.is_snapshot && self.core.wal.space() == Space::Short || self.core.has_damage();
+        let wal = &self.core.wal;
+        let is_awaited = self.is_snapshot && (wal.space() == Space::Short || wal.reserve_awaits_snapshot());
+        let is_urgent = is_awaited || self.core.has_damage();
         if bytes == 0 || is_urgent || self.core.background == Background::Manual {
             return Ok(());
         }

@@ -14,7 +14,7 @@
 //!
 //! A snapshot replaces the log, so it is what frees space on a full disk. The log never uses the space
 //! that is reserved for the next snapshot. If the data outgrows that space, only deletes are accepted.
-//! Writes wait for a snapshot that may free space, and are refused if it does not.
+//! Writes wait for a snapshot that may free space, and are refused if it does not. Deletes wait for a new emergency segment (`renewal`).
 
 use std::task::Waker;
 
@@ -22,7 +22,11 @@ use crate::{
     error::{Error, ErrorKind, Result},
     format::{frame, segment::SEGMENT_HEADER_LEN},
     limits::staged_before_long_frame,
-    wal::{config::Config, staging::group::MARK_FRAME_LEN},
+    lsn::Lsn,
+    wal::{
+        config::Config,
+        staging::{Renewal, group::MARK_FRAME_LEN},
+    },
 };
 
 /// Spares that ordinary writes do not use: the emergency and the recovery segment.
@@ -75,6 +79,8 @@ pub(crate) struct Wanted {
     pub capacity: u64,
     /// Bytes of the disk that must be free beside the room for the next snapshot.
     pub free_bytes: u64,
+    /// The step of the renewal at which this attempt begins.
+    renewal: Renewal,
 }
 
 /// Spares of a greater length, which come into use when all are ready.
@@ -103,6 +109,9 @@ pub(crate) struct Admission {
     compacts: bool,
     pub spares: usize,
     pub space: Space,
+    pub renewal: Renewal,
+    /// Bytes of the room for the next snapshot that it can do without. Unlimited until the disk is measured.
+    pub snapshot_slack: u64,
     /// The full disk has refused even a delete, and no segment was prepared since.
     pub is_reserve_used_up: bool,
     /// Writes that add data wait, because the followers are behind.
@@ -133,6 +142,8 @@ impl Admission {
             compacts: !config.manual,
             spares,
             space: Space::Free,
+            renewal: Renewal::Segment,
+            snapshot_slack: u64::MAX,
             is_reserve_used_up: false,
             holds_producers: false,
             reserved: 0,
@@ -147,8 +158,8 @@ impl Admission {
     }
 
     /// Reserves room for one frame of up to `frame` bytes and, beside it, small ones of up to `extra`.
-    /// `queued` bytes of the buffer are in use, `free` bytes of the active segment are not. Returns the
-    /// reserved bytes, and the length of the frame's own segment if it gets one.
+    /// `queued` bytes of the buffer are in use, `free` bytes of the active segment are not, and `last` is the last frame.
+    /// Returns the reserved bytes, and the length of the frame's own segment if it gets one.
     pub(super) fn admit(
         &mut self,
         frame: u64,
@@ -156,6 +167,7 @@ impl Admission {
         urgency: Urgency,
         queued: u64,
         free: u64,
+        last: Lsn,
     ) -> Result<(u64, Option<u64>)> {
         if self.closed {
             return Err(Error::new(ErrorKind::Closed, "the engine is closed"));
@@ -182,8 +194,12 @@ impl Admission {
         // `own_is_ready` also requests the segment, so it is called even if shared segments must grow first.
         let awaits_segment = alone && !self.own_is_ready(frame) || is_too_long;
         if awaits_segment || !self.has_space(shared, urgency, free) {
-            self.is_reserve_used_up |=
-                urgency == Urgency::Delete && self.space == Space::Full && self.spares < SPARES_SET_ASIDE;
+            if urgency == Urgency::Delete && self.space == Space::Full && self.spares < SPARES_SET_ASIDE {
+                if self.compacts && self.renewal.keep_trying(last) {
+                    return Err(overloaded("reserve for deletes"));
+                }
+                self.is_reserve_used_up = true;
+            }
             return Err(self.no_space(urgency, awaits_segment));
         }
         self.reserved += bytes;
@@ -270,7 +286,7 @@ impl Admission {
         let own = self.own_wanted > 0 && self.own_ready.is_none_or(|c| usable(c) < self.own_wanted);
         let (capacity, count) = if self.spares < SPARES_SET_ASIDE {
             // Deletes and starts need these, and deletes make the next snapshot smaller.
-            (self.segment_bytes, 0)
+            (self.segment_bytes, usize::from(self.yields_to_snapshot()))
         } else if self.spares < SPARES_SET_ASIDE + ahead {
             (self.segment_bytes, 1)
         } else if own {
@@ -281,7 +297,14 @@ impl Admission {
             let growth = self.growth.as_ref()?;
             (growth.segment_bytes, SPARES - growth.ready)
         };
-        Some(Wanted { capacity, free_bytes: capacity * count as u64 })
+        Some(Wanted { capacity, free_bytes: capacity * count as u64, renewal: self.renewal })
+    }
+
+    /// Whether a new emergency segment must leave the snapshot its room: without one, the log could never be pruned again. A large
+    /// snapshot can spare a segment, and would keep deletes waiting for long.
+    fn yields_to_snapshot(&self) -> bool {
+        let is_coming = self.compacts && !self.closed && self.renewal.awaits_snapshot();
+        is_coming && self.spares == Urgency::Delete.set_aside() && self.snapshot_slack < self.segment_bytes
     }
 
     /// The length of a segment that was prepared for one large frame and is not needed any more.
@@ -291,7 +314,7 @@ impl Admission {
 
     /// A spare was prepared. Returns the capacity and the number of spares that are no longer needed.
     pub(crate) fn spare_ready(&mut self, capacity: u64) -> (u64, usize) {
-        self.is_reserve_used_up = false;
+        (self.is_reserve_used_up, self.renewal) = (false, Renewal::Segment);
         if self.missing == 0 {
             self.space = Space::Free;
         }
@@ -320,7 +343,10 @@ impl Admission {
 
     /// No spare could be prepared. The log stops growing until the next segment is full. Returns the capacity and
     /// the number of spares that are no longer needed.
-    pub(crate) fn spare_failed(&mut self) -> (u64, usize) {
+    pub(crate) fn spare_failed(&mut self, wanted: Wanted) -> (u64, usize) {
+        if self.compacts && self.spares < SPARES_SET_ASIDE {
+            self.renewal.segment_failed(wanted.renewal);
+        }
         self.own_wanted = 0;
         // Growth can wait if no frame waits for it.
         if self.growth.is_none() || self.is_growth_awaited() {
@@ -400,7 +426,8 @@ mod tests {
         let (disk, clock) = (Arc::new(SimDisk::new()), Arc::new(SystemClock));
         let config = Config::new(&Settings::new("/data"), disk, clock, [0; 16], false, &Halt::default());
         let mut admission = Admission::new(&config, SPARES, config.segment_bytes);
-        let mut admits = |frame, queued| admission.admit(frame, 0, Urgency::Write, queued, 60 << 20).is_ok();
+        let mut admits =
+            |frame, queued| admission.admit(frame, 0, Urgency::Write, queued, 60 << 20, Lsn::ZERO).is_ok();
         assert!(!admits(20 << 20, 8 << 20));
         assert!(admits(20 << 20, 100_000));
         assert!(!admits(20 << 20, 0) && !admits(100, 0), "the buffer is full");
