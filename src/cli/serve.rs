@@ -155,10 +155,6 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         .map_err(|error| Failed::not_started(error, &config.engine.data_dir))?;
     node.log().set_names(names);
     startup.step_down_if_replaced(&node, &loading.search)?;
-    if node.log().role() == Role::Primary {
-        // The writes below would fail while the log has no prepared segment. They report a full disk themselves.
-        runtime.block_on(node.log().room(0)).ok();
-    }
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
     notices.abort();

@@ -39,6 +39,19 @@ impl Wal {
         }
     }
 
+    /// As [`admit`](Self::admit), but makes room in this thread, which may hold no stripe. A member does not, because its commits
+    /// wait for a majority, whose answers may need this thread.
+    pub(crate) fn admit_blocking(&self, frame: u64, urgency: Urgency) -> Result<Permit<'_>> {
+        match self.admit(frame, 0, urgency) {
+            Err(e) if e.kind() == ErrorKind::Overloaded && !self.is_member() => {
+                // `admit` decides whether a full disk is final: a snapshot may still free space.
+                let permit = self.admit_inline(frame, urgency).or_else(|_| self.admit(frame, 0, urgency))?;
+                self.check_run().map(|()| permit)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Reserves room for one frame of up to `frame` bytes and for small ones of up to `extra` bytes
     /// in all. Call it before locking a stripe, so that nothing blocks or fails under a lock.
     ///

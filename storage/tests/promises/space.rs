@@ -477,6 +477,8 @@ fn a_disk_that_was_filled_takes_writes_again_once_most_of_its_data_is_deleted() 
 struct Preparer {
     stall: RwLock<()>,
     attempts: AtomicUsize,
+    /// The threads that have met the stall.
+    stalled: AtomicUsize,
     /// Each write of a snapshot waits for an attempt, and fails if one comes. An allocation that is too large briefly takes all space.
     competes: AtomicBool,
 }
@@ -488,6 +490,7 @@ impl Around for Watched {
     fn allocate(&self, path: &Path, file: &dyn File, len: u64) -> io::Result<bool> {
         if path.starts_with(Path::new(DIR).join("wal")) {
             self.0.attempts.fetch_add(1, Ordering::SeqCst);
+            self.0.stalled.fetch_add(usize::from(self.0.stall.try_read().is_err()), Ordering::SeqCst);
             drop(self.0.stall.read());
         }
         file.allocate(len)
@@ -591,6 +594,25 @@ fn a_consumer_waits_for_a_segment_that_is_being_prepared() {
     drop(stalled);
     assert_eq!(refusal, Some(ErrorKind::Overloaded));
     assert_eq!(consume(&engine), Ok(()));
+}
+
+/// Regression: a startup that stored its flags right after a migration found no segment, and exited.
+#[test]
+fn a_write_of_the_configuration_waits_for_a_segment() {
+    let (disk, engine, preparer) = just_filled(1);
+    let stalled = preparer.stall.write().unwrap();
+    disk.set_capacity(None);
+    while try_consume(&engine).is_ok() || preparer.stalled.load(Ordering::SeqCst) == 0 {
+        std::thread::yield_now();
+    }
+    std::thread::scope(|scope| {
+        let write = scope.spawn(|| engine.set_config(&[1; 3000], None).and_then(Commit::wait));
+        while !write.is_finished() && preparer.stalled.load(Ordering::SeqCst) < 2 {
+            std::thread::yield_now();
+        }
+        drop(stalled);
+        write.join().unwrap().unwrap();
+    });
 }
 
 #[test]

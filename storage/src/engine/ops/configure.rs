@@ -62,7 +62,8 @@ impl Engine {
         self.core.max_transaction_bytes()
     }
 
-    /// Replaces the configuration of the data set. At most 256 KiB. Other nodes receive it with the frame.
+    /// Replaces the configuration of the data set. At most 256 KiB. Other nodes receive it with the frame. Outside a replica set it
+    /// blocks while the log makes room.
     ///
     /// # Errors
     /// `Invalid` if it is too long. `NotPrimary`, `Overloaded`, `DiskFull`, `Halted`, `Closed`.
@@ -80,7 +81,7 @@ impl Core {
         self.check_open()?;
         let level = self.level(level)?;
         let body = Body::copied(bytes);
-        let mut permit = self.wal.admit(body.frame_len(), 0, Urgency::Delete)?.at_level(level);
+        let mut permit = self.wal.admit_blocking(body.frame_len(), Urgency::Delete)?.at_level(level);
         let share = self.config.share(bytes);
         // A write to a key that is served elsewhere from now on is in the log before this frame, or it is refused.
         let mut stripes = self.index.lock_all();
