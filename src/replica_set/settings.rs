@@ -44,17 +44,9 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
     let mut seen = None;
     loop {
         tick().await;
-        let is_primary = handlers.is_primary();
-        // A newer format stores more settings.
-        let format = node.engine().format_version();
+        let (is_primary, own) = (handlers.is_primary(), node.live().inputs());
         // The flags of the others come with their reports.
-        let inputs = Some((
-            format,
-            node.engine().config_lsn(),
-            node.live().flags(),
-            handlers.links.reports.latest(),
-            is_primary,
-        ));
+        let inputs = Some((own.clone(), handlers.links.reports.latest(), is_primary));
         if std::mem::replace(&mut seen, inputs) == seen {
             continue;
         }
@@ -75,7 +67,7 @@ pub(super) async fn keep(handlers: Arc<PeerHandlers>) {
             continue;
         }
         let all = handlers.all_flags();
-        let facts = Some((format, state.0, handlers.known_flags(), all.is_some()));
+        let facts = Some((own, handlers.known_flags(), all.is_some()));
         if facts != decided {
             let follow = |stored: &mut Stored| match &all {
                 Some(flags) => stored.follow(flags),

@@ -89,6 +89,12 @@ impl LiveSettings {
         self.config.cached_document().settings.clone()
     }
 
+    /// What the stored settings depend on at this node. A primary stores them again whenever this changes.
+    pub(crate) fn inputs(&self) -> impl Clone + PartialEq + use<> {
+        // A newer format stores more settings.
+        (self.config.format_version(), self.storage.engine.config_lsn(), self.flags())
+    }
+
     /// # Errors
     /// The errors of a write.
     pub(crate) fn store_settings(&self, change: impl FnOnce(&mut Stored)) -> Result<AckBarrier> {
@@ -214,8 +220,7 @@ impl LiveSettings {
         let mut settled = None;
         loop {
             tokio::time::sleep(KEEP_EVERY).await;
-            let inputs =
-                (self.stored_settings(), self.flags(), self.log.role(), self.config.format_version());
+            let inputs = (self.inputs(), self.log.role());
             if settled.as_ref() != Some(&inputs) {
                 settled = self.settle(Values::default()).await.or_else(accept_excess).ok().map(|()| inputs);
             }
