@@ -5,6 +5,7 @@
 
 #![warn(unreachable_pub)]
 
+mod authority;
 mod cli;
 mod cluster;
 mod databases;

@@ -206,8 +206,9 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
         Cluster::Recover { data_dir, .. } => recover(data_dir.expect("clap requires it without a zone")),
         Cluster::Attach { data_dir } => mark(
             &data_dir,
-            &Origin::Attached,
-            "attached: at its next startup without --replica-of it takes the place of its original",
+            &Origin::Forced,
+            "attached: at its next startup without --replica-of it takes the place of its original, unless that answers.\n\
+             The writes that only the original has are lost, and the data may get format version 5",
         ),
         Cluster::Detach { data_dir } => mark(
             &data_dir,
@@ -236,13 +237,12 @@ fn mark(data_dir: &Path, origin: &Origin, effect: &str) -> Result<String> {
 
 fn recover(data_dir: PathBuf) -> Result<String> {
     let components = Components::os().map_err(|e| Error::new(Code::Io, e.to_string()))?;
-    // Marks a copy as one before its files change.
-    Origin::find(&components.vfs, &data_dir, None)?;
     // Without a memory limit, so that nothing is evicted.
     let settings = Settings { max_bytes: None, ..Settings::new(&data_dir) };
     let position = replica_set::recover::recover(settings, components)?;
     Ok(format!(
-        "{} does not belong to a replica set any more, and has all writes up to lsn {}\n",
+        "{} does not belong to a replica set any more, and has all writes up to lsn {}\n\
+         Later writes of that set are lost. Its next startup may raise the data to format version 5\n",
         data_dir.display(),
         position.lsn
     ))

@@ -50,7 +50,7 @@ pub(super) struct ReplicationFlags {
 pub(super) struct PromoteFlags {
     #[command(flatten)]
     node: NodeFlags,
-    /// Promote even if the replica cannot tell whether another node takes writes
+    /// Promote even if the primary does not hand over, and give up the writes that the replica lacks
     #[arg(long)]
     force: bool,
 }

@@ -1,20 +1,17 @@
 //! What a start needs to know about other nodes: the peer key, the addresses, and whether this node is a replica.
 
 use std::{
-    cmp::Ordering,
     net::{IpAddr, TcpListener, ToSocketAddrs, UdpSocket},
     path::Path,
-    sync::Arc,
-    time::Duration,
 };
 
 use emberkeep_client::internal::{Address, PeerKey, input};
 use emberkeep_storage::{
     Components, Fsync,
-    internal::{Archive, holds_data, vfs::Vfs},
+    internal::{Archive, holds_data},
 };
 
-use super::notify;
+use super::{notify, serve::news::find_successor};
 use crate::{
     error::{Code, Error, Result},
     http::Loading,
@@ -26,17 +23,12 @@ use crate::{
         role::{Decision, origin::Origin},
     },
     replication::{
-        failover::{History, LaterNode, Primary, WAITS_FOR_PRIMARY},
         follower::{Limits, Status, last_in_common},
         link,
-        peer::Peer,
     },
     settings::{Config, PeerSettings},
     tool,
 };
-
-/// How long a start waits for the reply of a node that may have replaced this one as primary.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 
 /// The key that nodes share: from the file, else from the environment.
 ///
@@ -141,11 +133,9 @@ fn is_of_this_machine(ip: IpAddr) -> bool {
 /// it has no data to serve before that.
 ///
 /// # Errors
-/// `Io` or `Unsupported` if the directory cannot be read; `InvalidArgument` if the primary refuses this node, or if it is unclear
-/// whether an attached directory is to follow or to take over.
+/// `Io` or `Unsupported` if the directory cannot be read; `InvalidArgument` if the primary refuses this node.
 pub(super) fn opening(
     settings: &Config,
-    http: &TcpListener,
     components: &Components,
     key: Option<PeerKey>,
     loading: &Loading,
@@ -159,46 +149,13 @@ pub(super) fn opening(
     let outdated = flag.filter(|flag| decision.predates_promotion(flag, vfs, data_dir));
     // The flag may name the old primary in another way than `ROLE` does, or name an earlier one.
     decision.left = outdated.cloned().or(decision.left);
-    // The old primary was promoted too. If the terms do not tell which was last, the flag decides. A member may also have reached its
-    // term by elections, so the search after the load judges it.
-    let check_overtaken = |left: &Address| {
-        let peer = Peer::new(left.clone(), key.clone());
-        let answer = runtime.block_on(async { tokio::time::timeout(ANSWER_DEADLINE, peer.status()).await });
-        let status = answer.map_err(|_| "it does not answer".to_owned())?.map_err(|why| why.to_string())?;
-        let order = History::of(components.vfs.clone(), data_dir).and_then(|own| own.compare(&status));
-        let is_later = order.is_some_and(Ordering::is_le) && !status.awaits_cluster;
-        let is_primary = status.is_primary();
-        if is_later && !status.members.is_empty() && !status.has_recent_report {
-            loading.search.judge_after_load(LaterNode { at: left.clone(), runs: status.runs, is_primary });
-            return Err("it may have reached its term by elections alone".to_owned());
-        }
-        (is_later && is_primary)
-            .then_some(())
-            .ok_or_else(|| "it is not a later primary of this data".to_owned())
-    };
-    let primary = match outdated.map(|left| (left, check_overtaken(left))) {
-        Some((left, Ok(()))) => left.clone(),
-        // After `cluster attach` the flag may be meant, and ignoring it would begin a takeover.
-        Some((left, Err(why)))
-            if decision.left_knows && Origin::find(&components.vfs, data_dir, None)? == Origin::Attached =>
-        {
-            return Err(Error::invalid(format!(
-                "this directory was promoted and attached, and --replica-of names its old primary: to follow that node, use an empty \
-                 directory; to replace it, stop it and leave out --replica-of ({why}), got={left}"
-            )));
-        }
-        _ => match decision.primary(flag) {
-            Some(primary) => primary,
-            None => {
-                let search = |own: &Primary<'_>| loading.search.before_load(own);
-                let successor = find_successor(settings, http, &components.vfs, key.as_ref(), search)?;
-                return Ok(successor.map_or(Opening::Primary, |successor| Opening::Replica(successor, None)));
-            }
-        },
+    let Some(primary) = decision.primary(flag) else {
+        let successor = find_successor(vfs, data_dir, key.as_ref(), loading)?;
+        return Ok(successor.map_or(Opening::Primary, |successor| Opening::Replica(successor, None)));
     };
     let waiting = |why: &str| {
         tracing::warn!("waiting for the primary (--replica-of): {why}");
-        let status = format!("{WAITS_FOR_PRIMARY}: {why}");
+        let status = format!("waits for its primary: {why}");
         notify::started(&status);
         loading.set(status);
     };
@@ -218,20 +175,6 @@ pub(super) fn opening(
     }
     let data_set = status.data_set().map_err(Error::invalid)?;
     Ok(Opening::Replica(primary, Some(data_set)))
-}
-
-/// Runs a `search` for the successor of the server with these settings.
-pub(super) fn find_successor<T>(
-    settings: &Config,
-    http: &TcpListener,
-    vfs: &Arc<dyn Vfs>,
-    key: Option<&PeerKey>,
-    search: impl FnOnce(&Primary<'_>) -> Result<Option<T>>,
-) -> Result<Option<T>> {
-    // Others may know this node by the address that it announces.
-    let announced = settings.peers.advertise.as_ref().map(Address::authority);
-    let is_own = |address: &Address| is_own(address, http) || announced == Some(address.authority());
-    search(&Primary { vfs, data_dir: &settings.engine.data_dir, key, is_own: &is_own })
 }
 
 /// Moves the data to `lost/` if `after` is the last frame in common with the primary, and this node has later ones.

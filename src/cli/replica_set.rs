@@ -43,6 +43,9 @@ use crate::{
 /// A founder without a disk that dies at once never returns, so the others wait for it only this long.
 const FOUNDER_MAX: Duration = Duration::from_secs(30);
 
+pub(super) const RECOVERY_INTERRUPTED: &str =
+    "`cluster recover` was interrupted in this directory: run it again";
+
 /// The place of this node in its replica set.
 pub(super) struct Seat {
     pub opening: Opening,
@@ -106,8 +109,7 @@ pub(super) fn take_seat(
             membership
         }
         Some(membership) if membership.is_given_up => {
-            let what = "`cluster recover` was interrupted in this directory: run it again";
-            return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
+            return Err(Error::invalid(format!("{RECOVERY_INTERRUPTED}, dir={}", data_dir.display())));
         }
         Some(membership) => membership,
     };

@@ -16,6 +16,7 @@ mod copies;
 mod format;
 mod loading;
 mod must_fit;
+pub(super) mod news;
 mod recovery;
 mod redis_files;
 mod size_limits;
@@ -23,7 +24,6 @@ mod sockets;
 
 use std::{
     io::{self, Write},
-    net::TcpListener,
     os::unix::process::CommandExt,
     process::Command,
     sync::Arc,
@@ -128,10 +128,6 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         tls.as_ref(),
     )?;
     let names = peers::names(&config.peers, &listener, resp_listener.as_ref(), tls.is_some())?;
-    let notices = {
-        let (loading, names, key) = (loading.clone(), names.clone(), key.clone());
-        runtime.spawn(async move { loading.search.inform_old_primary(&names, key.as_ref()).await }.boxed())
-    };
     let startup = copies::Startup {
         settings: &config,
         http: &listener,
@@ -140,10 +136,12 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         vfs: Arc::new(OsVfs),
     };
     format::check_older_data(&config, &startup.vfs, key.as_ref())?;
+    if config.engine.fsync != Fsync::Off {
+        news::offer(&startup.vfs, &config.engine.data_dir, &loading);
+    }
     let (node, seat) = startup
         .open(|opening| {
-            let open =
-                || open(&config, &listener, key.clone(), &names, (&loading, &load_state), opening.clone());
+            let open = || open(&config, key.clone(), &names, (&loading, &load_state), opening.clone());
             open().or_else(|error| match opening {
                 // It may be a copy, which must not call its original's set.
                 Some(_) => Err(error),
@@ -154,10 +152,13 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         })
         .map_err(|error| Failed::not_started(error, &config.engine.data_dir))?;
     node.log().set_names(names);
-    startup.step_down_if_replaced(&node, &loading.search)?;
+    let node = Arc::new(node);
     // A detached copy starts nothing that calls other nodes.
     let is_attached = !node.topology().is_detached();
-    notices.abort();
+    let has_news = is_attached && config.engine.fsync != Fsync::Off;
+    if has_news {
+        news::ask_after_load(&node, key.clone(), &loading, &runtime)?;
+    }
     node.access().protect(operator_key.as_deref(), config.access.insecure_no_auth);
     node.access().set_rate_limit(config.access.rate_limit);
     node.access().set_protected_mode(config.is_protected);
@@ -170,7 +171,6 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         node.monitor().on_certificate_expiry(move || tls.expiry());
     }
     node.engine().set_checkpoint_interval(config.checkpoint_interval);
-    let node = Arc::new(node);
     let seat =
         seat.map(|seat| recovery::settle(&node, seat, key.as_ref(), &loading, &runtime)).transpose()?;
     runtime.spawn(pressure::watch(node.clone()).boxed());
@@ -265,12 +265,8 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     runtime.spawn(node.access().hold_until_first_contact().boxed());
     runtime.spawn(node.access().protect_before_serving().boxed());
     drop(stop(recovering));
-    // This node may have found its successor by itself meanwhile.
-    if let Some(successor) = loading.search.noticed().filter(|_| is_attached)
-        && let Err(error) = node.topology().hand_over(successor)
-        && node.log().role() == Role::Primary
-    {
-        return Err(error.into());
+    if has_news {
+        news::take_heard(&node, &loading)?;
     }
     let (fsync, dump_file) = (config.engine.fsync, redis_conf.dump_file.clone());
     if member.is_some() && !config.has_http_threads {
@@ -500,7 +496,6 @@ pub(super) fn load_tls(files: &TlsFiles) -> Result<Arc<Tls>> {
 /// set, if it is in one.
 fn open(
     config: &Config,
-    listener: &TcpListener,
     key: Option<PeerKey>,
     names: &Names,
     (loading, load_state): (&http::Loading, &LoadState),
@@ -522,7 +517,7 @@ fn open(
         Some(opening) => (opening, None, None),
         None => match replica_set::take_seat(config, &components, key.as_ref(), names, loading)? {
             Some(Seat { opening, start, format }) => (opening, Some(start), format),
-            None => (peers::opening(config, listener, &components, key, loading)?, None, None),
+            None => (peers::opening(config, &components, key, loading)?, None, None),
         },
     };
     load_state.set_role(loading::role_of(&opening));

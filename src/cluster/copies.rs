@@ -1,22 +1,19 @@
 //! Decides when a node that distrusts its map may trust it again, or must fence its set.
 //!
-//! Such a node began from a copy, or has found that other sets own its slots. It cannot know whether its peers have a current map.
+//! Such a node began from a copy, or has found that a later map lacks it. It cannot know whether its peers have a current map.
 //! So it serves no key until one of these happens:
 //!
 //! | the node | then |
 //! |---|---|
 //! | leads | it fences the whole set, until the cluster confirms the map (`driver`) |
 //! | has caught up with a primary | its log has a current map, or that fence: a primary has no status before it wrote it |
-//!
-//! A member whose set may have been replaced waits in the same way. If it leads, it asks the other sets again, and needs no fence.
 
-use emberkeep_client::internal::Address;
 use futures_util::future::join_all;
 
 use super::handlers::Cluster;
 use crate::{
     error::Result,
-    node::{replication::show_id, run_blocking},
+    node::{replication::show_id, role::origin::Origin, run_blocking},
     replication::status::Status,
 };
 
@@ -28,28 +25,10 @@ impl Cluster {
     ///
     /// # Errors
     /// The errors of a write.
-    pub(super) async fn settle_copy(
-        &self,
-        target: &mut Option<Target>,
-        join: Option<&Address>,
-    ) -> Result<()> {
-        // The role is read before the claim: a member that already leads has applied its whole log, and so knows if its claim is spent.
-        let (node, leads) = (self.node.clone(), self.leads());
-        if node.topology().has_spent_claim() {
-            let node = node.clone();
-            run_blocking(move || node.topology().drop_spent_claim()).await?;
-        }
-        if leads {
-            match node.topology().may_be_replaced() {
-                // A primary has the latest map of its set, so this answer is final.
-                true => self.step_down_if_replaced(join).await?,
-                false => self.step_down_if_known_replaced(join).await?,
-            }
-            if !node.topology().may_be_replaced() {
-                // First, because the followers drop their own claims behind the fence.
-                node.log().wait_for(node.topology().store_claim()?).await?;
-                node.log().wait_for(node.topology().set_fenced(true)?).await?;
-            }
+    pub(super) async fn settle_copy(&self, target: &mut Option<Target>) -> Result<()> {
+        let node = self.node.clone();
+        if self.leads() {
+            node.log().wait_for(node.topology().set_fenced(true)?).await?;
         } else if !self.has_caught_up(target).await || self.leads() {
             // The new run of a promotion would count as having caught up.
             return Ok(());
@@ -57,7 +36,7 @@ impl Cluster {
         *target = None;
         node.topology().trust_map();
         // If this fails, the next startup distrusts the map again.
-        run_blocking(move || node.topology().settle_origin()).await
+        run_blocking(move || Origin::settle(&*node.storage().vfs(), node.storage().data_dir())).await
     }
 
     /// Compares runs, because a higher LSN may belong to another history, such as that of a drill.

@@ -3,6 +3,7 @@
 //! | who | does |
 //! |---|---|
 //! | a set that was started with `--join` | asks until it is in the cluster |
+//! | a set after a forced command | asks until it may serve (`grants`, `succession`) |
 //! | the first set | plans moves (`rebalance`) |
 //! | every other set | reports to the first one each second, and adopts its decisions |
 //! | the new set of a move | takes the slots over (`slot_import`) |
@@ -26,6 +27,7 @@ use super::{
     handlers::{Cluster, SILENCE_MAX},
     hints::Hints,
     message::{Reply, Request},
+    news,
     rebalance::Rebalance,
     setbacks::{PAUSE, Setbacks},
     sets::{Links, ask},
@@ -33,6 +35,7 @@ use super::{
     survey::survey,
 };
 use crate::{
+    authority::Stage,
     error::{Code, Error, Result},
     node::{
         Node,
@@ -76,11 +79,10 @@ pub(crate) fn start(
     let cluster = Arc::new(cluster);
     node.access().forward_users_by(Arc::<Cluster>::downgrade(&cluster));
     node.live().forward_rules_by(Arc::<Cluster>::downgrade(&cluster));
+    node.topology().consult(Arc::<Cluster>::downgrade(&cluster));
     let (node, driven) = (node.clone(), cluster.clone());
     runtime.spawn(gossip(cluster.clone(), said).boxed());
-    if cluster.members.is_some() {
-        runtime.spawn(cluster.clone().doubt_if_replaced(join.clone()).boxed());
-    }
+    runtime.spawn(news::spread(node.clone(), cluster.transport.clone()).boxed());
     runtime.spawn(watch_spares(cluster.clone()).boxed());
     let run = move || node.run_thread(|| runtime.block_on(drive(driven, join).boxed_local()));
     std::thread::Builder::new().name("cluster".to_owned()).spawn(run)?;
@@ -92,12 +94,8 @@ pub(crate) fn start(
 pub(super) struct Memory {
     leads_since: Option<Instant>,
     rebalance: Rebalance,
-    /// When this set last began a round of reporting and of looking for a rival.
+    /// When this set last began a round of requests.
     round_at: Option<Instant>,
-    /// No other node serves the first set.
-    has_no_rival: bool,
-    /// The nodes that the map has listed for the first set until then. This node removes them from the map when it lists itself.
-    possible_rivals: Vec<Advertised>,
     /// The last error in the log, so that it is not repeated.
     told: String,
     taking: Option<JoinHandle<()>>,
@@ -143,7 +141,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             cluster.node.sample_reads();
         }
         if cluster.node.topology().distrusts_map()
-            && let Err(error) = cluster.settle_copy(&mut copy_target, join.as_ref()).await
+            && let Err(error) = cluster.settle_copy(&mut copy_target).await
         {
             tracing::debug!("this copy still distrusts its map: {error}");
         }
@@ -153,7 +151,6 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
             // Another primary continues the work.
             false => {
                 memory = Memory::default();
-                cluster.leave_claim_to_primary().await;
                 *cluster.setbacks() = Setbacks::default();
             }
         }
@@ -207,7 +204,7 @@ impl Cluster {
                 return Err(Error::new(Code::Behind, "the first set sent an unexpected answer"));
             };
             node.live().inherit(inheritance).await?;
-            let learnt = node.topology().learn(common, Some(number))?;
+            let (_, learnt) = node.topology().learn(common, Some(number))?;
             node.log().wait_for(learnt).await?;
             tracing::info!("this replica set is in the cluster, number={number}");
         }
@@ -225,8 +222,13 @@ impl Cluster {
         self.sweep(memory).await;
         if memory.sweeping.is_none() && (is_listed || scaling.recalls(placement.own, map)) {
             // Finds the primary of this very cluster.
-            let (_, first) =
-                ask(&*self.transport, map.nodes(FIRST), Some(&map.cluster), &self.report(placement)?).await?;
+            let (_, first) = ask(
+                &*self.transport,
+                map.nodes(FIRST),
+                Some(&map.cluster),
+                &Request::Report(self.report(placement)?),
+            )
+            .await?;
             self.join_at(&first).await?;
         }
         Ok(())
@@ -244,16 +246,14 @@ impl Cluster {
             is_lone: self.members.is_none()
                 && !self.node.topology().allows_unreplicated()
                 && self.node.topology().joined_placement().is_none(),
+            incarnation: self.node.topology().authority().authority.own,
         })
     }
 
     /// Reports to the first set, by way of `--join` if it is silent at its known addresses. If it answers at another one, it is
     /// told that: a set of one node does not know its own.
     async fn report_to_first(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
-        if !self.node.topology().has_recent_report() {
-            self.step_down_if_known_replaced(join).await?;
-        }
-        let (report, known) = (self.report(placement)?, placement.map.nodes(FIRST));
+        let (report, known) = (Request::Report(self.report(placement)?), placement.map.nodes(FIRST));
         let is_new = |at: &Address, map: &Map| map.nodes(FIRST).iter().all(|node| node.http != *at);
         let only = |http: &Address| vec![Advertised { http: http.clone(), resp: None }];
         let cluster = Some(placement.map.cluster.as_str());
@@ -297,22 +297,19 @@ impl Cluster {
         // Before the report, which fails while the first set is down.
         let must_yield = self.node.topology().take_wish_to_flush();
         self.watch_frozen(memory, placement);
-        match self.node.topology().store_claim() {
-            Ok(stored) => self.node.log().wait_for(stored).await?,
-            // The report must not depend on room on the disk.
-            Err(error) => tracing::debug!("the takeover of this set is not stored yet: {error}"),
-        }
-        if placement.own == FIRST {
+        let stage = self.node.topology().authority().authority.stage;
+        if placement.own == FIRST && stage == Stage::Serving {
             self.plan(memory, placement).await?;
         } else if memory.begins_round() {
-            let reported = self.report_to_first(placement, join).await;
+            let hints = Vec::from_iter(join.map(|http| Advertised { http: http.clone(), resp: None }));
+            let asked = match stage {
+                Stage::Refused => Ok(()),
+                Stage::Serving => self.report_and_confirm(placement, join).await,
+                _ if placement.own == FIRST => self.succeed_first(placement).await,
+                _ => self.ask_for_grant(placement, &hints).await,
+            };
             self.node.access().note_first_set_asked();
-            self.fence_if_refused(reported).await?;
-            self.node.topology().note_report();
-            self.end_takeover().await;
-            self.confirm_map().await?;
-            // The search before this report may have found the previous map outdated.
-            self.node.topology().trust_map();
+            asked?;
         }
         let Some(placement) = self.node.topology().placement().filter(|_| !self.node.topology().is_fenced())
         else {
@@ -321,73 +318,44 @@ impl Cluster {
         if !placement.map.sets.contains_key(&placement.own) {
             return self.stand_by(memory, &placement).await;
         }
-        // The replies to these requests bring the map, in which a replaced set could no longer find a change.
-        let may_consult = placement.own == FIRST || self.node.topology().has_recent_report();
-        if may_consult {
-            self.cancel_moves(memory, &placement, must_yield).await?;
-        }
+        self.cancel_moves(memory, &placement, must_yield).await?;
         let size = (self.node.storage().stats().max_bytes, placement.map.weights());
         if memory.size != size {
             memory.size = size;
             self.withdraw_failure(placement.own);
         }
-        if may_consult {
-            self.begin_to_take(memory);
-        }
+        self.begin_to_take(memory);
         self.sweep(memory).await;
         Ok(())
     }
 
     /// The work of the first set: makes sure that its map is the current one, and then plans moves.
     async fn plan(self: &Arc<Self>, memory: &mut Memory, placement: &Placement) -> Result<()> {
-        let begins_round = memory.begins_round();
-        if begins_round && !self.node.topology().is_in_service() {
-            self.step_down_if_replaced(None).await?;
-        }
-        let is_heard = |set| self.is_heard(set);
         // A new primary waits until all sets have reported. One of them may know a newer map.
-        let since = *memory.leads_since.get_or_insert_with(Instant::now);
-        let has_waited = since.elapsed() >= SILENCE_MAX;
-        let sets = || placement.map.sets.keys().copied();
-        let (is_fenced, all_reported) =
-            (self.node.topology().is_fenced(), sets().all(|set| is_heard(set) || self.is_lost(set)));
-        if sets().any(|set| set != FIRST && is_heard(set)) {
-            self.node.topology().note_report();
+        let has_waited = memory.leads_since.get_or_insert_with(Instant::now).elapsed() >= SILENCE_MAX;
+        let mut sets = placement.map.sets.keys().copied();
+        match self.node.topology().is_fenced() {
+            // An old map may lack whole sets, so a copy waits in any case.
+            true if has_waited && sets.all(|set| self.is_heard(set) || self.is_lost(set)) => {
+                self.confirm_map().await
+            }
+            false if has_waited || sets.all(|set| self.is_heard(set)) => {
+                self.rebalance(&mut memory.rebalance).await
+            }
+            _ => Ok(()),
         }
-        if all_reported && self.node.topology().is_in_service() && self.node.topology().is_taking_over() {
-            self.end_own_takeover().await?;
-        }
-        // An old map may lack whole sets, so a restored one waits in any case.
-        let is_confirmed = is_fenced && has_waited && all_reported;
-        if is_confirmed || !memory.has_no_rival && begins_round {
-            let listed = placement.map.nodes(FIRST);
-            memory.possible_rivals.retain(|node| !listed.contains(node));
-            memory.possible_rivals.extend_from_slice(listed);
-            self.fence_if_refused(self.check_own_nodes(&memory.possible_rivals).await).await?;
-            // A silent set may be reporting to a rival that has missed this check.
-            memory.has_no_rival = all_reported;
-        }
-        if is_confirmed {
-            self.end_own_takeover().await?;
-            return self.confirm_map().await;
-        }
-        if is_fenced || !has_waited && !sets().all(is_heard) {
-            return Ok(());
-        }
-        if begins_round && memory.has_no_rival {
-            self.drop_lost_members(&placement.map).await?;
-        }
-        self.rebalance(&mut memory.rebalance).await
     }
 
-    async fn fence_if_refused(&self, outcome: Result<()>) -> Result<()> {
-        if let Some(refusal) = outcome.as_ref().err().filter(|error| error.code() == Code::Fork) {
-            // A fenced set is accepted when its rival is down, which a replaced one must not be.
-            self.step_down_if_known_replaced(None).await?;
+    /// Reports, and fences this set if it is refused as a clone, or lifts its fence if it is accepted.
+    async fn report_and_confirm(&self, placement: &Placement, join: Option<&Address>) -> Result<()> {
+        let reported = self.report_to_first(placement, join).await;
+        if let Some(refusal) = reported.as_ref().err().filter(|error| error.code() == Code::Fork) {
             self.node.topology().note_conflict(refusal.detail());
             self.node.log().wait_for(self.node.topology().set_fenced(true)?).await?;
         }
-        outcome
+        reported?;
+        self.heard.lock().insert(FIRST, Instant::now());
+        self.confirm_map().await
     }
 
     /// Lifts the fence of a copy, whose map is now known to be current.

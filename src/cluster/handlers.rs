@@ -14,27 +14,26 @@ use futures_util::future::join_all;
 use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore},
-    time::Instant,
+    time::{Instant, sleep},
 };
 
 use super::{
     hints::{Hint, Hints},
-    message::{Named, Reply, Reporter, Request},
+    message::{Named, Reply, Report, Request},
     outgoing::Export,
     setbacks::Setbacks,
     sets::{Transport, ask, check_reachable},
 };
 use crate::{
+    authority::{self, Decision, Event, Incarnation, Stage},
     error::{Code, Error, Result},
     node::{
         Node,
         cluster::ClusterMetadata,
         replication::{Advertised, show_id},
-        role::Claim,
-        run_blocking,
         upgrade::too_new,
     },
-    placement::{FIRST, Map, Placement, Set},
+    placement::{FIRST, Map, Placement},
     replica_set::{message, peer_server::Members},
     sync::Mutex,
 };
@@ -43,6 +42,7 @@ use crate::{
 const REMOTE_SYNC_MAX: Duration = Duration::from_millis(1200);
 /// A set that has been silent for this time takes part in no new move.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
+const FORGET_POLL: Duration = Duration::from_millis(50);
 
 /// This node as a part of a cluster, or before it joins one.
 pub struct Cluster {
@@ -57,8 +57,10 @@ pub struct Cluster {
     pub(super) news: Notify,
     pub(super) export: Mutex<Option<Export>>,
     pub(super) setbacks: Mutex<Setbacks>,
-    /// On the first set: when each other set last reported.
+    /// On the first set: when each other set last reported. On another: when the first set last accepted its report.
     pub(super) heard: Mutex<BTreeMap<u16, Instant>>,
+    /// On the first set: the nodes that have last asked for a grant, by their sets.
+    pub(super) candidates: Mutex<BTreeMap<u16, Vec<Advertised>>>,
     /// On a fenced first set: the sets that an operator has given up, and that it does not wait for.
     lost: Mutex<BTreeSet<u16>>,
     pub(super) memory: Arc<Semaphore>,
@@ -71,11 +73,9 @@ pub struct Cluster {
     pub(super) given: Mutex<BTreeMap<String, Instant>>,
     /// After this time a spare takes the place of a node that does not answer. `None`: never.
     pub(super) replace_after: Option<Duration>,
-    /// Planted bugs, which the simulation must find.
+    /// A planted bug, which the simulation must find.
     #[cfg(test)]
-    pub(super) drops_nothing: bool,
-    #[cfg(test)]
-    pub(super) numbers_nothing: bool,
+    pub(super) bug: Option<super::tests::Bug>,
 }
 
 impl std::fmt::Debug for Cluster {
@@ -103,6 +103,7 @@ impl Cluster {
             export,
             setbacks,
             heard,
+            candidates: Mutex::default(),
             lost: Mutex::default(),
             memory: message::memory(),
             attempts,
@@ -111,9 +112,7 @@ impl Cluster {
             settled_slots: Mutex::default(),
             replace_after: None,
             #[cfg(test)]
-            drops_nothing: false,
-            #[cfg(test)]
-            numbers_nothing: false,
+            bug: None,
         }
     }
 
@@ -176,7 +175,7 @@ impl Cluster {
                 if let Some(common) = self.node.topology().common().await? {
                     self.ask_first(placement, &Request::Learn(common)).await?;
                 }
-                match self.node.topology().is_fenced() || self.node.topology().is_taking_over() {
+                match self.node.topology().is_fenced() {
                     true => {
                         Err(Error::new(Code::Behind, "the first set had an even older map than this one"))
                     }
@@ -189,14 +188,21 @@ impl Cluster {
 
     /// Adopts the decisions of the first set. Returns when they are in the log of this one.
     pub(super) async fn adopt_map(&self, common: ClusterMetadata) -> Result<()> {
-        // With that map, a replaced set could no longer find out.
-        if !self.node.topology().is_in_service() && self.node.topology().was_taken_over(&common.takeovers) {
-            return Err(self.step_down(self.successor_in(&common.map)).await);
+        let own = self.placement()?.own;
+        let (granted, nodes) = (common.granted(own).unwrap_or_default(), common.map.nodes(own).to_vec());
+        let (decision, learnt) = self.node.topology().learn(common, None)?;
+        if decision == Decision::Stop {
+            return Err(self.stop_for(granted, &nodes).await);
         }
-        let learnt = self.node.topology().learn(common, None)?;
         self.node.log().wait_for(learnt).await?;
         self.news.notify_one();
-        Ok(())
+        match decision {
+            Decision::Wait | Decision::Refuse => Err(Error::new(
+                Code::Behind,
+                "the map comes from a replaced first set, or lacks this incarnation",
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// `host`: where the caller is.
@@ -225,6 +231,8 @@ impl Cluster {
                 request,
                 Request::Freeze(_)
                     | Request::Learn(_)
+                    | Request::Trial { set: FIRST, .. }
+                    | Request::Announce { .. }
                     | Request::Upgrade
                     | Request::UpgradeTo(_)
                     | Request::CanUpgradeTo(_)
@@ -235,25 +243,36 @@ impl Cluster {
             {
                 return Ok(Reply::Ask(placement.map.nodes(FIRST).to_vec()));
             }
+            let seen = |nodes: &[Named]| Vec::from_iter(nodes.iter().filter_map(|node| node.seen_from(host)));
             match request {
-                Request::Join { data_set, nodes, asked, max_key, max_value, format_max, is_lone } => {
+                Request::Join {
+                    data_set,
+                    nodes,
+                    asked,
+                    max_key,
+                    max_value,
+                    format_max,
+                    is_lone,
+                    incarnation,
+                } => {
                     let format = self.node.config().format_version();
                     if format_max < format {
                         return Err(Error::invalid(too_new(format, format_max)));
                     }
-                    let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
                     self.check_limits(max_key, max_value)?;
                     if is_lone {
                         self.check_lone(&data_set)?;
                     }
-                    self.join(&data_set, nodes, &asked).await
+                    self.join((&data_set, incarnation), seen(&nodes), &asked).await
                 }
-                Request::Report { number, data_set, nodes, epoch, shortage, failure, reporter } => {
-                    self.setbacks().set_reason(number, failure);
-                    self.node.topology().hear_shortage(number, shortage);
-                    let nodes = nodes.iter().filter_map(|node| node.seen_from(host)).collect();
-                    self.note(number, &data_set, nodes, epoch, reporter).await
+                Request::Report(report) => self.note(&report, seen(&report.nodes), false).await,
+                Request::Grant(report) => self.note(&report, seen(&report.nodes), true).await,
+                Request::Trial { set, nodes } => {
+                    // The addresses in a stale map prove nothing.
+                    self.node.topology().refuse_fenced()?;
+                    self.trial(set, &seen(&nodes)).await.map(Reply::Trial)
                 }
+                Request::Announce { incarnation, nodes } => self.promise(incarnation, seen(&nodes)).await,
                 Request::Restart(id) => self.decide(|placement| placement.map.restart(id)).await,
                 Request::Complete(id) => {
                     self.decide(|placement| {
@@ -287,8 +306,8 @@ impl Cluster {
                 Request::CanUpgradeTo(version) => {
                     Ok(Reply::upgraded(self.node.config().check_upgrade(version).await))
                 }
-                Request::Learn(mut common) => {
-                    self.accept_map(&mut common.map).await?;
+                Request::Learn(common) => {
+                    self.check_map(&common).await?;
                     self.adopt_map(common).await.map(|()| Reply::Nothing)
                 }
             }
@@ -320,7 +339,12 @@ impl Cluster {
         ))
     }
 
-    async fn join(&self, data_set: &str, nodes: Vec<Advertised>, asked: &Address) -> Result<Reply> {
+    async fn join(
+        &self,
+        (data_set, incarnation): (&str, Incarnation),
+        nodes: Vec<Advertised>,
+        asked: &Address,
+    ) -> Result<Reply> {
         if self.node.storage().is_memory_only() {
             let what = "the first set of a cluster keeps its map on disks: start it without --memory-only";
             return Err(Error::invalid(what));
@@ -332,25 +356,18 @@ impl Cluster {
         }
         let is_listed =
             |placement: Arc<Placement>| placement.map.sets.values().any(|set| set.data_set == data_set);
-        let was_promoted = if self.node.topology().placement().is_some_and(is_listed) {
-            let node = self.node.clone();
-            run_blocking(move || node.topology().was_promoted()).await.unwrap_or(false)
-        } else {
+        if !self.node.topology().placement().is_some_and(is_listed) {
             check_reachable(&*self.transport, &nodes).await?;
-            false
-        };
+        }
         let own_nodes: Vec<_> =
             self.own_names().iter().filter_map(|node| node.seen_from(asked.host())).collect();
-        let (number, barrier) = self.node.topology().change_placement(|placement| {
+        let (number, barrier) = self.node.topology().admit(incarnation, |placement| {
             let found =
                 || Placement { own: FIRST, map: Map::of_one(own, own_nodes.clone()), frozen: [].into() };
             let map = &mut placement.get_or_insert_with(found).map;
             // A set that is listed has found this one at another address.
             if map.sets.values().any(|set| set.data_set == data_set) {
-                // It may have a map of the same epoch from the node that this one has replaced.
-                let epoch_min = map.epoch + u64::from(was_promoted);
                 map.report(FIRST, own_nodes.clone());
-                map.epoch = map.epoch.max(epoch_min);
             }
             map.join(data_set, 1, nodes).map_err(Error::invalid)
         })?;
@@ -377,13 +394,17 @@ impl Cluster {
 
     /// Sends the decisions of this set, the first, to all sets that answer. Without this they would ask within a second.
     pub async fn tell_all(&self) {
+        self.tell(|set| self.is_heard(set)).await;
+    }
+
+    pub(super) async fn tell(&self, is_told: impl Fn(u16) -> bool) {
         let (Some(placement), Ok(Some(common))) =
             (self.node.topology().placement(), self.node.topology().common().await)
         else {
             return;
         };
         let map = &placement.map;
-        let others = map.sets.iter().filter(|(number, _)| **number != FIRST && self.is_heard(**number));
+        let others = map.sets.iter().filter(|(number, _)| **number != FIRST && is_told(**number));
         let told = others.map(|(_, set)| {
             let request = Request::Learn(common.clone());
             async move { ask(&*self.transport, &set.nodes, Some(&map.cluster), &request).await.ok() }
@@ -404,6 +425,19 @@ impl Cluster {
         let placement = self.placement()?;
         if self.node.topology().is_fenced() {
             self.lost.lock().insert(number);
+            // A new first set removes it with its first map.
+            let is_new = || {
+                matches!(self.node.topology().authority().authority.stage, Stage::Asking | Stage::Announcing)
+            };
+            let deadline = Instant::now() + SILENCE_MAX;
+            while is_new() && Instant::now() < deadline {
+                sleep(FORGET_POLL).await;
+            }
+            if placement.map.sets.contains_key(&number)
+                && !self.committed_map().await?.map.sets.contains_key(&number)
+            {
+                return Ok(());
+            }
             let what = "the first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
             return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
         }
@@ -417,64 +451,71 @@ impl Cluster {
 
     /// Whether another set has reported to this one, the first, recently.
     pub(super) fn is_heard(&self, set: u16) -> bool {
-        let heard = self.heard.lock();
-        set == FIRST || heard.get(&set).is_some_and(|at| at.elapsed() < SILENCE_MAX)
+        set == FIRST || self.last_heard(set).is_some()
+    }
+
+    /// The time of the last report between the two sets, if that is recent.
+    pub(super) fn last_heard(&self, set: u16) -> Option<Instant> {
+        self.heard.lock().get(&set).copied().filter(|at| at.elapsed() < SILENCE_MAX)
     }
 
     pub(super) fn is_lost(&self, set: u16) -> bool {
         self.lost.lock().contains(&set)
     }
 
-    /// Handles the report of another set.
-    async fn note(
-        &self,
-        number: u16,
-        data_set: &str,
-        nodes: Vec<Advertised>,
-        epoch: u64,
-        reporter: Option<Reporter>,
-    ) -> Result<Reply> {
-        let placement = self.placement()?;
-        let known = placement.map.sets.get(&number).filter(|set| set.data_set == data_set);
-        if let Some(known) = known {
-            self.check_nodes((number, known), &nodes, self.is_heard(number)).await?;
+    /// Handles the report of another set with these nodes. `asks`: it is a new incarnation that needs its grant.
+    async fn note(&self, report: &Report, nodes: Vec<Advertised>, asks: bool) -> Result<Reply> {
+        let (placement, set, topology) = (self.placement()?, report.number, self.node.topology());
+        let known = placement.map.sets.get(&set).filter(|known| known.data_set == report.data_set);
+        let mut state = topology.authority();
+        let event =
+            Event::Report { set, from: report.incarnation, obeys: report.obeys, version: report.version() };
+        let decision = authority::decide(&mut state, event);
+        if asks {
+            self.candidates.lock().insert(set, nodes.clone());
+        }
+        let listed = known.filter(|_| !asks && matches!(decision, Decision::Accept | Decision::Behind));
+        if let Some(known) = listed {
+            self.check_nodes((set, known), &nodes).await?;
             // The map of a restored cluster has no addresses, so this report is a join.
             if known.nodes.is_empty() {
                 check_reachable(&*self.transport, &nodes).await?;
             }
         }
-        if epoch > placement.map.epoch {
+        if decision == Decision::Behind {
             return Ok(Reply::Behind);
         }
-        if known.is_some() {
-            self.heard.lock().insert(number, Instant::now());
+        if listed.is_some() || asks && topology.is_fenced() {
+            self.heard.lock().insert(set, Instant::now());
         }
         // Any other answer would vouch for a map that may be stale.
-        if self.node.topology().is_fenced() {
+        if decision == Decision::Wait || topology.is_fenced() {
             return Err(Error::new(
                 Code::Behind,
-                "the first set may have an outdated map, and waits until all sets have reported",
+                "the first set may have an outdated map, and waits for the other sets",
             ));
         }
-        let takes_over = reporter.is_some_and(|reporter| reporter.takes_over);
-        // A replaced set must not be listed again. The map tells it that.
-        if !takes_over && self.node.topology().takeovers().get(&number).is_some_and(|(at, _)| epoch < *at) {
-            return Ok(Reply::Map(self.committed_map().await?));
+        if asks && known.is_some() {
+            return self.decide_grant(report, nodes).await;
         }
-        // The record of a move tells a set its own former addresses from those of a clone that has replaced it.
-        let is_unlisted =
-            |known: &Set| known.nodes.iter().all(|old| nodes.iter().all(|new| new.http != old.http));
-        if let Some(Reporter { run, .. }) = reporter
-            && known.is_some_and(|known| takes_over || is_unlisted(known))
-        {
-            self.node.log().wait_for(self.node.topology().record_takeover(number, run)?).await?;
+        if let Some(known) = listed {
+            self.setbacks().set_reason(set, report.failure.clone());
+            topology.hear_shortage(set, report.shortage.clone());
+            if known.nodes != nodes {
+                // A grant may have replaced the sender while its nodes were checked.
+                let is_current = || authority::decide(&mut topology.authority(), event) == Decision::Accept;
+                return self
+                    .decide(|placement| {
+                        if is_current() {
+                            placement.map.report(set, nodes)
+                        }
+                    })
+                    .await;
+            }
         }
-        if known.is_some_and(|known| known.nodes != nodes || takes_over) {
-            return self.decide(|placement| placement.map.report(number, nodes)).await;
-        }
-        match placement.map.epoch > epoch {
-            true => Ok(Reply::Map(self.committed_map().await?)),
-            false => Ok(Reply::Nothing),
+        match decision == Decision::Accept && state.version() == report.version() {
+            true => Ok(Reply::Nothing),
+            false => Ok(Reply::Map(self.committed_map().await?)),
         }
     }
 
@@ -505,7 +546,7 @@ impl Cluster {
         Ok(Reply::Map(self.committed_map().await?))
     }
 
-    async fn committed_map(&self) -> Result<ClusterMetadata> {
+    pub(super) async fn committed_map(&self) -> Result<ClusterMetadata> {
         self.node.topology().common().await?.ok_or_else(no_cluster)
     }
 
@@ -515,21 +556,18 @@ impl Cluster {
         set.sync_remote(REMOTE_SYNC_MAX).await
     }
 
-    pub(super) fn report(&self, placement: &Placement) -> Result<Request> {
-        let topology = self.node.topology();
-        let (data_set, nodes, shortage) = (self.data_set()?, self.own_names(), topology.shortage());
-        let (number, epoch) = (placement.own, placement.map.epoch);
-        Ok(Request::Report {
+    pub(super) fn report(&self, placement: &Placement) -> Result<Report> {
+        let (state, number) = (self.node.topology().authority(), placement.own);
+        Ok(Report {
             number,
-            data_set,
-            nodes,
-            epoch,
-            shortage,
+            data_set: self.data_set()?,
+            nodes: self.own_names(),
+            epoch: state.epoch,
+            shortage: self.node.topology().shortage(),
             failure: self.setbacks().reason(number),
-            reporter: Some(Reporter {
-                run: topology.short_run(),
-                takes_over: !topology.has_recent_report() && topology.claim() == Some(Claim::Firm),
-            }),
+            incarnation: state.authority.own,
+            first: state.version().first,
+            obeys: state.authority.obeys,
         })
     }
 }

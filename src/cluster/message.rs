@@ -9,6 +9,7 @@ use emberkeep_client::internal::Address;
 use emberkeep_storage::UnixMillis;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use crate::authority::{Incarnation, MapVersion, Presence, Stage};
 use crate::node::{
     Inheritance, access::Caller, cluster::ClusterMetadata, key_rules::RulesChange, replication::Advertised,
     users::Users,
@@ -52,13 +53,53 @@ impl Named {
     }
 }
 
-/// The primary that sends a report.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Reporter {
-    /// The short id of its run.
-    pub run: u64,
-    /// An operator wants its set to replace the listed nodes, and no recent report was accepted.
-    pub takes_over: bool,
+/// What a set tells the first one each second.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    pub number: u16,
+    pub data_set: String,
+    pub nodes: Vec<Named>,
+    pub epoch: u64,
+    /// Why the set is too small for its share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<String>,
+    /// Why the last move to the set has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    #[serde(default)]
+    pub incarnation: Incarnation,
+    /// The incarnation of the first set that has made its map, and the highest one that it has stored.
+    #[serde(default)]
+    pub first: Incarnation,
+    #[serde(default)]
+    pub obeys: Incarnation,
+}
+
+impl Report {
+    pub(super) fn version(&self) -> MapVersion {
+        MapVersion { first: self.first, epoch: self.epoch }
+    }
+}
+
+/// What a set has found when it looked for the listed nodes of another.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Trial {
+    pub listed: Presence,
+    /// The highest incarnation of that set that it knows, so that a slow clock does not defeat the next command.
+    pub highest: Incarnation,
+    /// For the operator, if they are not silent.
+    pub why: String,
+}
+
+/// A set has stored `obeys`, and takes no map from a lower first set.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Promise {
+    pub set: u16,
+    pub nodes: Vec<Named>,
+    pub incarnation: Incarnation,
+    pub stage: Stage,
+    pub obeys: Incarnation,
+    pub common: ClusterMetadata,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,22 +115,17 @@ pub(super) enum Request {
         /// The caller is a new single node without `--allow-unreplicated`.
         #[serde(default)]
         is_lone: bool,
+        #[serde(default)]
+        incarnation: Incarnation,
     },
-    /// Reports the nodes of a set to the first one, and asks for a map that is newer than `epoch`.
-    Report {
-        number: u16,
-        data_set: String,
-        nodes: Vec<Named>,
-        epoch: u64,
-        /// Why the set is too small for its share.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        shortage: Option<String>,
-        /// Why the last move to the set has failed.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        failure: Option<String>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        reporter: Option<Reporter>,
-    },
+    /// Reports the nodes of a set to the first one, and asks for a newer map.
+    Report(Report),
+    /// Asks the first set to let a new incarnation of a set serve.
+    Grant(Report),
+    /// Asks whether the listed nodes of a set are gone, and decides nothing.
+    Trial { set: u16, nodes: Vec<Named> },
+    /// Asks a later set to store a new incarnation of the first one.
+    Announce { incarnation: Incarnation, nodes: Vec<Named> },
     /// Asks the first set for a new number of a move. Attempts with the old number can't complete it any more.
     Restart(u64),
     /// Asks the first set to complete a move.
@@ -151,6 +187,10 @@ pub(super) enum Reply {
     },
     /// Its zones without votes, or why they are not up to date.
     Synced(Result<BTreeSet<String>, String>),
+    Trial(Trial),
+    /// The incarnation is refused for good.
+    Denied(Trial),
+    Promise(Box<Promise>),
     /// This node cannot answer. Ask these instead.
     Ask(Vec<Advertised>),
 }

@@ -7,8 +7,10 @@
 //! | `message` | requests between sets |
 //! | `sets` | sends requests to the primary of another set |
 //! | `visitor`, `handlers` | decodes and answers these requests |
-//! | `rivals` | refuses to replace a set that still answers, and stops one that was replaced |
-//! | `copies` | decides when a copy, or a node that has missed a move, may trust its map |
+//! | `rivals` | refuses to replace a set that still answers |
+//! | `forced`, `news` | checks a forced command, and spreads its incarnation, also outside a cluster |
+//! | `grants`, `succession` | lets a new incarnation of a later set, and of the first set, serve |
+//! | `copies` | decides when a copy, or a node that another map lacks, may trust its map |
 //! | `driver` | the background work of a primary: joins, reports, takes slots over, cleans up |
 //! | `rebalance`, `setbacks` | plans moves, retries them, and reports what keeps them from ending |
 //! | `slot_import`, `room` | takes over the slots of a move, if they fit |
@@ -26,11 +28,14 @@
 mod autoscale;
 mod copies;
 mod driver;
+mod forced;
 mod gossip;
+mod grants;
 mod handlers;
 mod hints;
 mod key_rules;
 mod message;
+mod news;
 mod node_report;
 mod outgoing;
 pub(crate) mod overview;
@@ -44,6 +49,7 @@ mod sets;
 mod slot_export;
 mod slot_import;
 mod spares;
+mod succession;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -52,4 +58,10 @@ mod users;
 mod visitor;
 mod zone_switch;
 
-pub(crate) use self::{driver::start, handlers::Cluster, hints::Hint, message::PROTOCOL};
+pub(crate) use self::{
+    driver::start,
+    forced::{check_at_startup, hear_before_serving},
+    handlers::Cluster,
+    hints::Hint,
+    message::PROTOCOL,
+};

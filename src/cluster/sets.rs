@@ -13,10 +13,13 @@ use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use super::message::{ASK, RECOVER, Reply, Request, STATE, decode, encode};
 use crate::{
     error::{Code, Error, Result},
-    node::{Node, replication::Advertised, takeover::Replaced, zone_state::ZONE_FIELD},
+    node::{
+        authority::{Answer, News},
+        replication::Advertised,
+        zone_state::ZONE_FIELD,
+    },
     replica_set::link::{Link, LinkError},
     replication::{
-        failover::successor_in_maps,
         peer::{NoReply, Peer},
         status::Status,
     },
@@ -58,14 +61,13 @@ pub(super) trait Transport: Send + Sync {
         Box::pin(async { None })
     }
 
-    /// As [`successor_in_maps`].
-    fn successor<'a>(
+    /// As [`Peer::exchange_news`].
+    fn exchange<'a>(
         &'a self,
-        _of: &'a Node,
-        _join: Option<&'a Address>,
-    ) -> BoxFuture<'a, Result<Option<Replaced>>> {
-        Box::pin(async { Ok(None) })
-    }
+        with: &'a Address,
+        from: &'a str,
+        news: &'a News,
+    ) -> BoxFuture<'a, Option<Answer>>;
 }
 
 /// Connections to other nodes.
@@ -114,13 +116,13 @@ impl Transport for Links {
         })
     }
 
-    fn successor<'a>(
+    fn exchange<'a>(
         &'a self,
-        of: &'a Node,
-        join: Option<&'a Address>,
-    ) -> BoxFuture<'a, Result<Option<Replaced>>> {
-        // A first set that answers a report in time must not count as silent.
-        Box::pin(successor_in_maps(of, join, self.key.as_ref(), ANSWER_MAX, |_| false))
+        with: &'a Address,
+        from: &'a str,
+        news: &'a News,
+    ) -> BoxFuture<'a, Option<Answer>> {
+        Box::pin(async move { Peer::new(with.clone(), self.key.clone()).exchange_news(from, news).await })
     }
 
     fn status(&self, of: &Address) -> Probed {

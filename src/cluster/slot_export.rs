@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{
     handlers::{Cluster, no_cluster},
-    message::{NextPiece, PIECE_LEN, Piece, Reply},
+    message::{NextPiece, PIECE_LEN, Piece, Reply, Request},
     outgoing::Export,
     pace::{Pace, Sample},
 };
@@ -105,7 +105,7 @@ impl Cluster {
         if placement.own == FIRST || placement.map.moves.contains_key(&id) {
             return Ok(());
         }
-        let request = self.report(&placement)?;
+        let request = Request::Report(self.report(&placement)?);
         self.consult(&placement, &request).await
     }
 

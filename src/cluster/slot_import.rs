@@ -313,7 +313,7 @@ impl Cluster {
         progress: Option<&Progress>,
     ) -> Result<()> {
         #[cfg(test)]
-        if self.drops_nothing {
+        if self.bug == Some(super::tests::Bug::NotDropped) {
             return Ok(());
         }
         let mut cursor = Some(Cursor::START);
@@ -367,7 +367,7 @@ impl Cluster {
 
     async fn number_above(&self, lsn: Lsn) -> Result<()> {
         #[cfg(test)]
-        if self.numbers_nothing {
+        if self.bug == Some(super::tests::Bug::NotNumbered) {
             return Ok(());
         }
         if let Some(members) = &self.members {

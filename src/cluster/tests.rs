@@ -7,7 +7,10 @@
 //! The sets have one node each: how several nodes of a set agree is tested in `replica_set::tests::simulation`.
 
 mod clients;
+mod forced;
+mod schedules;
 mod stalls;
+mod wire;
 mod world;
 mod zones;
 
@@ -21,9 +24,10 @@ use emberkeep_client::internal::SLOTS;
 use emberkeep_storage::{Expiry, Write, internal::random::Random};
 use tokio::time::{sleep, timeout};
 
+pub(super) use self::world::Bug;
 use self::{
     clients::{Clients, Failure, KEYS, Symptom},
-    world::{Bug, Fault, Kind, World},
+    world::{Fault, Kind, World},
 };
 use crate::{
     tests::{number, sized},

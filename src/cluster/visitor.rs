@@ -53,7 +53,10 @@ impl Visitor {
     /// its original.
     async fn reply(&self, request: Request) -> Result<Reply> {
         let refusal = || self.refusal.lock();
-        let is_report = matches!(request, Request::Report { .. });
+        let is_report = matches!(
+            request,
+            Request::Report(_) | Request::Grant(_) | Request::Trial { .. } | Request::Announce { .. }
+        );
         let barred = refusal().clone().filter(|_| !is_report);
         if let Some(why) = barred {
             return Err(Error::new(Code::Fork, why));

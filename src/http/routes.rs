@@ -111,8 +111,8 @@ routes! {
     GET "/v1/api-keys", Report Here Admin Problem Request api_keys::list, [] [] [200 ApiKeys], list_api_keys "Lists the API keys, without their secrets." "curl localhost:8080/v1/api-keys";
     POST "/v1/api-keys", Write Cluster Admin Problem Request api_keys::add, [] [ApiKey] [201 NewApiKey], create_api_key "Creates an API key from JSON with `name`, `role`, and optionally `prefix` and `databases`. Only this reply contains the secret." "";
     DELETE "/v1/api-keys/{name}", Write Cluster Admin Problem Request api_keys::revoke, [] [] [200 Revoked], revoke_api_key "Revokes an API key, by its name or id." "";
-    POST "/v1/promote", Operate Here Admin Problem Request replication::promote, [] [] [200 Promotion], promote "Promotes this read replica to primary." "";
-    POST "/v1/promote/force", Operate Here Admin Problem Request replication::force_promotion, [] [] [200 Promotion], force_promotion "Promotes this read replica even if it cannot tell whether another node takes writes." "";
+    POST "/v1/promote", Operate Here Admin Problem Request replication::promote, [] [] [200 Promotion], promote "Makes this read replica the primary by a handover, which loses no write." "";
+    POST "/v1/promote/force", Operate Here Admin Problem Request replication::force_promotion, [] [] [200 Promotion], force_promotion "Promotes this read replica even without a handover, which gives up the writes that it lacks." "";
     GET name::REDIS_MANUAL_PATH, Report Here Anyone Problem Request status::redis_manual, [] [] [200 Text], get_redis_manual "Lists what the Redis port supports." "curl localhost:8080/docs/redis";
     GET "/openapi.json", Report Here Anyone Problem Request describe, [] [] [200 Document], get_openapi "Describes this API in OpenAPI 3.1." "curl localhost:8080/openapi.json";
 
@@ -136,7 +136,6 @@ routes! {
     GET "/v1/log/snapshot/{begin}/{file}", Peer Here Admin Problem Request log::file, [] [] [], "A file of a snapshot." "";
     POST "/v1/log/lease", Peer Here Admin Problem Request log::lease, [] [] [], "Keeps a snapshot and the log for a running copy or backup." "";
     POST "/v1/log/backup", Peer Here Admin Problem Request log::backup, [] [] [], "A backup is complete. The node keeps its time, for the metric." "";
-    POST "/v1/log/successor", Peer Here Admin Problem Request log::successor, [] [] [], "Another node was promoted, so this one stops taking writes." "";
     GET "/v1/cluster/link", Peer Here Admin Problem Request links::cluster_link, [] [] [], "A connection for requests between replica sets." "";
     GET "/v1/messages", Peer Here Admin Problem Request links::messages, [] [] [], "The messages of publish and subscribe, for the other nodes." "";
     GET "/v1/tunnel", Peer Here Admin Problem Request links::tunnel, [] [] [], "A connection for one Redis client of the primary port of another node." "";

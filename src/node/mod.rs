@@ -100,7 +100,7 @@ pub(crate) use self::{
     storage::Storage,
     storage::policy::Policy,
     time::skew,
-    topology::{Topology, recovery, takeover, zone_state},
+    topology::{Topology, authority, recovery, zone_state},
 };
 pub use self::{
     entries::{
@@ -362,15 +362,14 @@ impl Node {
         .await
     }
 
-    /// Promotes this replica to primary, when an operator requests it. If the old primary answers, it hands over and nothing is
-    /// lost. Otherwise the writes that it has not sent are lost, unless they are recovered from its disk. `is_forced`: the operator
-    /// vouches for the nodes that this one cannot ask.
+    /// Promotes this replica to primary, when an operator requests it. The old primary hands over, and nothing is lost. If it does
+    /// not and `is_forced`, this node begins a new incarnation without the writes that it lacks.
     ///
     /// Runs to completion even if the caller stops waiting. Otherwise the old primary could have handed over to a node that
     /// takes no writes.
     ///
     /// # Errors
-    /// `InvalidArgument` if this node is a primary already, or another one may take writes. `Recovering` while it is an
+    /// `InvalidArgument` if the promotion is refused. `Behind` if it still waits for its cluster. `Recovering` while this node is an
     /// incomplete copy. `Io`.
     pub async fn promote(self: &Arc<Self>, is_forced: bool) -> Result<Promotion> {
         let node = self.clone();

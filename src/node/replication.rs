@@ -22,7 +22,7 @@ use emberkeep_client::internal::Address;
 use emberkeep_storage::{Lsn, internal::Role};
 use tokio::sync::watch;
 
-pub(crate) use self::upstream::{NOT_TRIED, TakeOverAnswer};
+pub(crate) use self::upstream::NOT_TRIED;
 use self::{leader_lease::LeaderLease, replicas::Replicas, view::SetView};
 pub(crate) use self::{
     replicas::Replica,
@@ -48,9 +48,7 @@ pub(crate) struct Replication {
     /// The last LSN that this node has applied as a replica.
     applied: watch::Sender<Lsn>,
     /// The result of a hand-over, once it is known.
-    released: watch::Sender<Option<TakeOverAnswer>>,
-    /// The last promotion overrules doubts.
-    is_forced: AtomicBool,
+    released: watch::Sender<Option<HandOver>>,
     set: RwLock<ReplicaSet>,
     view: RwLock<Arc<SetView>>,
     leader_lease: Arc<LeaderLease>,
@@ -70,27 +68,8 @@ pub(crate) struct Replication {
     last_primary: Mutex<Option<(u64, Duration)>>,
     /// A new member of a replica set has not copied everything yet.
     is_incomplete: AtomicBool,
-    /// When and why this node learned that another server takes writes for the same data.
-    pub(super) rival: RecentReason,
-    /// When and why a server at the address of the old primary last rejected this promoted node.
-    pub(super) rejection: RecentReason,
     /// Changes when this member has another primary, or has stopped being it.
     pub(crate) failovers: watch::Sender<()>,
-}
-
-/// The reason for a warning that ends unless it is repeated.
-#[derive(Debug, Default)]
-pub(super) struct RecentReason(Mutex<Option<(Duration, String)>>);
-
-impl RecentReason {
-    pub(super) fn note(&self, now: Duration, why: &str) {
-        *self.0.lock() = Some((now, why.to_owned()));
-    }
-
-    fn get(&self, now: Duration) -> Option<String> {
-        let reason = self.0.lock().clone();
-        reason.filter(|(at, _)| now.saturating_sub(*at) < RIVAL_FOR).map(|(_, why)| why)
-    }
 }
 
 impl Default for Replication {
@@ -102,7 +81,6 @@ impl Default for Replication {
             replicas,
             confirmed: watch::Sender::new(()),
             awaited: Default::default(),
-            is_forced: AtomicBool::new(false),
             upstream,
             order,
             applied,
@@ -119,8 +97,6 @@ impl Default for Replication {
             follows_itself: AtomicBool::new(false),
             last_primary: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
-            rival: RecentReason::default(),
-            rejection: RecentReason::default(),
             failovers: watch::Sender::new(()),
         }
     }
@@ -186,8 +162,6 @@ pub(crate) fn show_id(id: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(id))
 }
 
-/// How long `/health` warns of another primary. The two meet every two seconds.
-const RIVAL_FOR: Duration = Duration::from_secs(10);
 /// Reported by a removed member of a replica set.
 pub(crate) const REMOVED: &str =
     "this node was removed from its replica set: stop it, or run `cluster add` for it on a member";

@@ -28,7 +28,7 @@ pub(crate) const WEIGHT_MAX: u32 = 100;
 pub(crate) struct Map {
     /// The data set of the first set, which identifies the cluster.
     pub cluster: String,
-    /// Of two maps the one with the higher epoch is newer.
+    /// Of two maps from one incarnation of the first set, the one with the higher epoch is newer.
     pub epoch: u64,
     /// By their numbers. A number is not used again.
     pub sets: BTreeMap<u16, Set>,
@@ -178,6 +178,13 @@ impl Map {
             set.nodes = nodes;
             self.epoch += 1;
         }
+    }
+
+    /// Lists the nodes of a new incarnation of a set. Its moves are cancelled, because its directory may have missed a freeze.
+    pub(crate) fn replace(&mut self, number: u16, nodes: Vec<Advertised>) {
+        self.report(number, nodes);
+        self.moves.retain(|_, listed| listed.from != number && listed.to != number);
+        self.epoch += 1;
     }
 
     /// Begins moves towards the [`target`], at most one for each set. `able` judges the old and the new set of a move together.

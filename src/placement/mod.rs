@@ -128,14 +128,15 @@ impl Placement {
         self.map.moves.values().any(|listed| [listed.from, listed.to].contains(&self.own))
     }
 
-    /// Adopts a newer map. False if it is not newer, is inconsistent, or is that of another cluster.
-    pub(crate) fn learn(&mut self, map: Map) -> bool {
-        let is_newer = map.cluster == self.map.cluster && map.epoch > self.map.epoch && map.is_sound();
-        if is_newer {
-            self.frozen.retain(|id| map.moves.contains_key(id));
-            self.map = map;
-        }
-        is_newer
+    /// Whether a map is consistent, and belongs to this cluster.
+    pub(crate) fn accepts(&self, map: &Map) -> bool {
+        map.cluster == self.map.cluster && map.is_sound()
+    }
+
+    /// Takes a newer map.
+    pub(crate) fn adopt(&mut self, map: Map) {
+        self.frozen.retain(|id| map.moves.contains_key(id));
+        self.map = map;
     }
 
     /// Stops serving the slots of a move. False if the move is not known, or not from this set.

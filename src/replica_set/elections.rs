@@ -20,6 +20,7 @@ use super::{
     raft::{Data as _, Role, Roles},
     timing::{CANNOT_LEAD_PAUSE, LEADER_PAUSE, LEASE, SLOW_HANDOVER_PAUSE, TIME_RETRY_PAUSE, tick},
 };
+use crate::node::run_blocking;
 
 pub(super) async fn follow(handlers: Arc<PeerHandlers>) {
     let mut roles = handlers.consensus.roles();
@@ -94,6 +95,13 @@ async fn lead(handlers: &PeerHandlers, term: u64, role: Role, roles: &mut Roles)
     };
     if !is_settled || roles.now() != role || handlers.links.is_fenced() {
         return sleep(LEADER_PAUSE).await;
+    }
+    let node = handlers.node.clone();
+    if node.topology().is_replaced() {
+        if let Err(error) = run_blocking(move || node.topology().stop_if_replaced()).await {
+            tracing::warn!("this member was replaced, and is not detached yet: {error}");
+        }
+        return sleep(CANNOT_LEAD_PAUSE).await;
     }
     consensus.agree_on_time().await;
     if !data.time().is_agreed {
@@ -218,6 +226,7 @@ async fn is_over(handlers: &PeerHandlers, role: &Role, roles: &mut Roles) {
 fn is_alone(handlers: &PeerHandlers) -> bool {
     let consensus = &handlers.consensus;
     handlers.links.is_fenced()
+        || handlers.node.topology().is_replaced()
         || handlers.quorum_lacks_room()
         || consensus.since_quorum().is_some_and(|silence| silence > consensus.timing().silence())
 }

@@ -7,7 +7,7 @@ use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use emberkeep_client::internal::{Address, PeerKey};
 use emberkeep_storage::{Lsn, internal::SnapshotCopy};
-use futures_util::{FutureExt, future::join3};
+use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::{
@@ -18,7 +18,6 @@ use tokio::{
 
 use super::{
     copying::Copying,
-    failover::{tell_old_primary, watch_replicas},
     follower::{Follower, Next, Refusal, Request, Taken},
     lease::{Lease, Terms},
     limits::{self, Limits},
@@ -27,16 +26,14 @@ use super::{
         Peer, Records,
     },
     record::{self, Record},
-    rivals, sources,
+    sources,
     status::Status,
-    witness,
 };
 use crate::{
     error::{Error, Result},
     node::{
         Node,
-        replication::{HandOver, Link, NOT_TRIED, Order, TakeOverAnswer},
-        role::sources::Sources,
+        replication::{HandOver, Link, NOT_TRIED, Order},
         upgrade::UPGRADE_PATH,
     },
 };
@@ -105,21 +102,7 @@ async fn run(node: &Node, key: Option<&PeerKey>) {
                 copying = tokio::select! {
                     last = Connection { copying, ..connection }.follow() => last.filter(Copying::has_failed),
                     never = sources::refresh(node, primary, key) => match never {},
-                    never = witness::watch(node, primary, key) => match never {},
                 };
-            }
-            Order::Lead(left) => {
-                copying = None;
-                let tell = async {
-                    if let Some(left) = left {
-                        tell_old_primary(node, left, key.cloned()).await;
-                    }
-                    rivals::watch_replaced_set(node, key).await
-                };
-                tokio::select! {
-                    (never, (), _) = join3(tell, watch_replicas(node, key), rivals::watch_siblings(node, key)) => match never {},
-                    changed = orders.changed() => if changed.is_ok() { continue },
-                }
             }
             Order::Idle if copying.is_some() => {
                 if timeout(NEXT_ATTEMPT_WITHIN, orders.changed()).await.is_err() {
@@ -144,6 +127,8 @@ struct Connection<'a> {
     orders: watch::Receiver<Order>,
     follower: Follower,
     key: Option<PeerKey>,
+    /// The lineage of the primary, which this node joins when their histories match.
+    lineage: String,
     /// The copy that is running, and its lease on the primary.
     copying: Option<Copying>,
     lease: Option<Lease>,
@@ -162,6 +147,7 @@ impl<'a> Connection<'a> {
             orders,
             follower,
             key,
+            lineage: String::new(),
             copying: None,
             lease: None,
             frames: Vec::new(),
@@ -278,8 +264,7 @@ impl<'a> Connection<'a> {
             self.note_obstacle();
             self.report();
             if self.takes_over() && !can_hand_over {
-                let answer = rivals::judge(self.node, &self.peer, self.key.as_ref(), outcome).await;
-                self.node.log().replication().released(answer);
+                self.node.log().replication().released(outcome);
                 // After a refusal, the next promotion has all its retries.
                 connections_lost = 0;
             }
@@ -351,6 +336,7 @@ impl<'a> Connection<'a> {
                         .map_err(|e| Refused(Refusal::Other(e.to_string())))?;
                 }
                 sources::learn(self.node, &self.primary, &status);
+                self.lineage = status.lineage;
                 met.map_err(Refused)?;
             }
             Request::Snapshot(after) => match self.peer.verified_snapshot(after).await? {
@@ -374,6 +360,7 @@ impl<'a> Connection<'a> {
                     .is_none()
                     .then(|| (self.node.log().names(), limits::announced(self.node)));
                 let records = self.peer.log(after, replica).await?;
+                self.node.topology().set_lineage(self.lineage.clone()).map_err(|e| Lost(e.to_string()))?;
                 self.stream(records).await?;
             }
         }
@@ -514,11 +501,7 @@ impl<'a> Connection<'a> {
             Taken::Current(age) => replication.report(&self.primary, |upstream| {
                 upstream.current_at = Some(now.saturating_sub(age));
             }),
-            Taken::Released => {
-                // The only node that took writes has stopped.
-                sources::update(self.node, |_| Some(Sources::default()));
-                replication.released(TakeOverAnswer::Primary(HandOver::Done));
-            }
+            Taken::Released => replication.released(HandOver::Done),
             Taken::Nothing => {}
         }
         self.note_progress(record);

@@ -12,9 +12,6 @@
 //! | `copying` | the progress of a copy, until the node follows the live log |
 //! | `lease` | keeps the snapshot and the log on the source meanwhile |
 //! | `sources` | how a read replica learns of the other nodes with its data |
-//! | `rivals` | whether one of them takes writes, before and after a promotion |
-//! | `witness` | how a read replica keeps the successor of its primary |
-//! | `failover` | how the old and the new primary find each other after a promotion by hand |
 //!
 //! The replica asks, and the primary answers. For each replica the primary keeps only one buffer and a hold on the log.
 //! A replica has all of its frames on disk, so after any interruption it continues after the last one.
@@ -22,7 +19,6 @@
 //! Not here: how frames are appended and applied (the engine), the routes (`http::peer::log`).
 
 mod copying;
-pub(crate) mod failover;
 pub(crate) mod follower;
 pub(crate) mod lease;
 pub(crate) mod limits;
@@ -30,10 +26,8 @@ pub(crate) mod link;
 pub(crate) mod messages;
 pub(crate) mod peer;
 pub(crate) mod record;
-mod rivals;
 #[cfg(test)]
 mod simulation;
 pub(crate) mod source;
-pub(crate) mod sources;
+mod sources;
 pub(crate) mod status;
-pub(crate) mod witness;

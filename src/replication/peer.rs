@@ -3,21 +3,19 @@
 use std::{fmt, task::Poll, time::Duration};
 
 use emberkeep_client::internal::{Address, Client, PeerKey, peer::SCHEME};
-use emberkeep_storage::{
-    Lsn,
-    internal::{DataSet, Position},
-};
+use emberkeep_storage::{Lsn, internal::Position};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::timeout;
 
 use super::{follower::Refusal, record::PROTOCOL, status::Status};
 use crate::{
     error::Code,
     node::{
-        Node,
-        replication::{Names, show_id},
+        authority::{Answer, News},
+        replication::Names,
         upgrade::{FORMAT_FIELD, FORMAT_HEADER, FORMAT_MAX},
     },
 };
@@ -25,7 +23,9 @@ use crate::{
 /// Timeout for the head of a reply, and again for its body.
 const REPLY_DEADLINE: Duration = Duration::from_secs(10);
 /// How long a node waits for the status of one that may be gone.
-pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// How long it waits for its news. A lost first packet is repeated after one second.
+const NEWS_WITHIN: Duration = Duration::from_secs(2);
 /// The longest reply, except for files.
 const REPLY_LEN_MAX: usize = 1 << 20;
 const STATUS: &str = "/v1/log/status";
@@ -101,33 +101,22 @@ impl Peer {
 
     /// The status of a node that may be gone. `Refused` means that it runs and does not talk to this one, as in
     /// [`refusal`](Self::refusal). The answer of any other service at its address is `Lost`.
-    pub(super) async fn probe(&self) -> Result<Status, NoReply> {
-        self.probe_at(STATUS).await
-    }
-
-    /// As [`probe`](Self::probe), while `own` is being promoted. A read replica then records `own` as a sibling.
-    pub(super) async fn probe_as_candidate(&self, own: &Node) -> Result<Status, NoReply> {
-        self.probe_as("candidate", own).await
-    }
-
-    /// As [`probe`](Self::probe), for an earlier node of the chain of `own`. That node then records `own` as a replica.
-    pub(super) async fn probe_as_replica(&self, own: &Node) -> Result<Status, NoReply> {
-        self.probe_as("replica", own).await
-    }
-
-    async fn probe_as(&self, role: &str, own: &Node) -> Result<Status, NoReply> {
-        let data_set = own.engine().data_set().map(|of| show_id(of.id)).unwrap_or_default();
-        let (address, run_id) = (&own.log().names().http, own.run_id());
-        self.probe_at(&format!("{STATUS}?{role}={address}&data_set={data_set}&run_id={run_id}")).await
-    }
-
-    async fn probe_at(&self, target: &str) -> Result<Status, NoReply> {
-        let outcome = self.exchange(Request::get(target)).await?;
+    async fn probe(&self) -> Result<Status, NoReply> {
+        let outcome = self.exchange(Request::get(STATUS)).await?;
         if let Some(why) = self.refusal_in(&outcome) {
             return Err(Refused(Refusal::Other(why)));
         }
         let status = async { self.read_status(self.accept(outcome).await?).await };
         status.await.map_err(|error| if let Refused(_) = error { Lost(error.to_string()) } else { error })
+    }
+
+    /// Tells the node the news of this one, whose address is `from`, and returns its own. Release 0.3.0 answers with its status,
+    /// which reads as no news.
+    pub(crate) async fn exchange_news(&self, from: &str, news: &News) -> Option<Answer> {
+        let news = serde_json::to_string(news).expect("names and numbers are valid JSON");
+        let target = format!("{STATUS}?news={}&from={from}", utf8_percent_encode(&news, NON_ALPHANUMERIC));
+        let answer = async { self.whole(self.ask(&target, &[]).await?).await };
+        serde_json::from_slice(&timeout(NEWS_WITHIN, answer).await.ok()?.ok()?).ok()
     }
 
     fn refusal_in(&self, outcome: &Outcome) -> Option<String> {
@@ -273,37 +262,6 @@ impl Peer {
         io.map(TokioIo::new).map_err(|e| Lost(e.to_string()))
     }
 
-    /// Informs it that this node has replaced it as the primary of this data set, and in which term.
-    ///
-    /// # Errors
-    /// [`NoReply`]; `Fork` if it has begun the same or a later term itself, `Other` if it has other data.
-    pub async fn succeed(&self, names: &Names, of: DataSet, term: u64) -> Result<(), NoReply> {
-        self.succeed_by_id(names, of.id, term).await
-    }
-
-    /// As [`probe`](Self::probe). A read replica or a starting primary takes this request as a [`Notice`](super::failover::Notice).
-    pub(super) async fn status_as_successor(
-        &self,
-        names: &Names,
-        data_set: [u8; 16],
-        term: u64,
-    ) -> Result<Status, NoReply> {
-        let target = format!("{STATUS}?successor={}&data_set={}&term={term}", names.http, show_id(data_set));
-        self.probe_at(&target).await
-    }
-
-    /// As [`succeed`](Self::succeed), with only the id of the data set.
-    pub(super) async fn succeed_by_id(
-        &self,
-        names: &Names,
-        data_set: [u8; 16],
-        term: u64,
-    ) -> Result<(), NoReply> {
-        let data_set = show_id(data_set);
-        let target = format!("/v1/log/successor?http={}&data_set={data_set}&term={term}", names.http);
-        self.send(Request::post(target)).await.map(drop)
-    }
-
     async fn ask(
         &self,
         target: &str,
@@ -377,9 +335,6 @@ impl Peer {
 
 /// As [`Peer::probe`], with the timeout for a node that may be gone.
 pub(crate) async fn status_of(at: &Address, key: Option<&PeerKey>) -> Result<Status, NoReply> {
-    in_time(Peer::new(at.clone(), key.cloned()).probe()).await
-}
-
-pub(super) async fn in_time<T>(request: impl Future<Output = Result<T, NoReply>>) -> Result<T, NoReply> {
-    timeout(ANSWERS_WITHIN, request).await.map_err(|elapsed| Lost(elapsed.to_string()))?
+    let peer = Peer::new(at.clone(), key.cloned());
+    timeout(ANSWERS_WITHIN, peer.probe()).await.map_err(|elapsed| Lost(elapsed.to_string()))?
 }

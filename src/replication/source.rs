@@ -113,12 +113,10 @@ impl Source {
             limits: Limits::to_hold(&self.node),
             ..Status::of(self.engine(), position).map_err(Error::from_engine)?
         };
-        // Read after the role. Otherwise a node that has just been promoted could look like an independent copy.
         let node = self.node.clone();
-        let decision = run_blocking(move || node.topology().decision()).await?;
-        // A node that its cluster has refused replaces no other.
-        let was_promoted = decision.left.is_some() && !self.node.topology().is_refused();
-        Ok(Status { was_promoted, old_primary_knows: was_promoted && decision.left_knows, ..status })
+        let is_promoted = run_blocking(move || node.topology().decision()).await?.left.is_some();
+        let was_promoted = is_promoted && self.node.topology().authority().may_announce();
+        Ok(Status { was_promoted, ..status }.with_topology(&self.node))
     }
 
     /// The description of the last snapshot, which is kept from now on until no node has fetched from it for a while. If it
@@ -170,9 +168,10 @@ impl Source {
         let name = address.as_ref().map_or_else(|| "none, a copy or a backup".to_owned(), Address::to_string);
         tracing::info!("the log is sent to another node, replica={name} after={}", log.position().lsn);
         // Before it receives a frame, because it could be promoted from then on.
-        if let Some(Err(error)) =
-            address.as_ref().map(|address| self.node.topology().remember_replica(address))
-        {
+        let is_member =
+            |at: &&Address| self.node.log().replica_set().members.values().any(|it| it.http == **at);
+        let read_replica = address.as_ref().filter(|at| !is_member(at));
+        if let Some(Err(error)) = read_replica.map(|address| self.node.topology().remember_replica(address)) {
             tracing::warn!("after a restart this node will not ask {name} whether it was promoted: {error}");
         }
         let join = |replica| {

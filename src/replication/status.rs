@@ -8,7 +8,10 @@ use emberkeep_storage::{
 use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
-use crate::node::{Node, replication::show_id, role_name};
+use crate::{
+    authority::{Incarnation, Stage},
+    node::{Node, authority::News, replication::show_id, role_name, upgrade::FORMAT_MAX},
+};
 
 /// Runs that a node reports, so that another one can find where their histories diverge.
 const RUNS_MAX: usize = 100;
@@ -35,7 +38,7 @@ pub struct Status {
     pub members: Vec<String>,
     /// The last runs that have written the node's history, newest first: the id of each, and its last frame there.
     pub runs: Vec<(String, u64)>,
-    /// An operator has promoted this node, so it replaces another one.
+    /// An operator has promoted this node. A primary of release 0.3.0 steps down for it.
     #[serde(default)]
     pub was_promoted: bool,
     /// The format version of the node's data.
@@ -47,30 +50,26 @@ pub struct Status {
     /// The sources of a read replica.
     #[serde(default)]
     pub sources: Vec<String>,
-    /// The head of this read replica may be a member of a replica set: the replica has further sources, or does not know them.
-    #[serde(default)]
-    pub may_follow_set: bool,
-    /// The node that has announced its promotion to a read replica, and its term.
-    #[serde(default)]
-    pub successor: Option<(String, u64)>,
-    /// This node was promoted, and its old primary has confirmed that.
-    #[serde(default)]
-    pub old_primary_knows: bool,
-    /// This node would take over a set, and serves no key until the cluster accepts it.
-    #[serde(default)]
-    pub awaits_cluster: bool,
-    /// The other sets of a cluster have confirmed this primary lately.
-    #[serde(default)]
-    pub has_recent_report: bool,
-    /// The read replicas that read the log of this node.
+    /// The other nodes with its data that it knows.
     #[serde(default)]
     pub replicas: Vec<String>,
+    /// The newest format that it reads. Release 0.3.0 sends none.
+    #[serde(default)]
+    pub format_max: u16,
+    /// As in [`News`].
+    #[serde(default)]
+    pub lineage: String,
+    #[serde(default)]
+    pub cluster: Option<String>,
+    /// The incarnation in its log.
+    #[serde(default)]
+    pub incarnation: Incarnation,
+    /// It was replaced or refused, and takes no writes without a new forced command.
+    #[serde(default)]
+    pub has_stopped: bool,
     /// The id of the process, by which a node recognises its own answer.
     #[serde(default)]
     pub run_id: String,
-    /// The IP address that the request came from. With it, a read replica finds itself in `replicas`.
-    #[serde(default)]
-    pub caller_host: String,
 }
 
 impl Status {
@@ -79,24 +78,30 @@ impl Status {
         self.run_id.is_empty()
     }
 
-    /// Adds what the node knows of other nodes, for a caller on the machine `caller_host`.
-    pub(crate) fn with_topology(self, node: &Node, caller_host: String) -> Status {
+    /// Adds what the node knows of other nodes.
+    pub(super) fn with_topology(self, node: &Node) -> Status {
         let upstream = node.log().upstream().filter(|_| !node.log().is_member());
-        let sources = upstream.as_ref().and_then(|_| node.topology().sources());
+        let (known, state) = (node.topology().known(), node.topology().authority());
+        let sources = known.sources.unwrap_or_default();
         Status {
             format_version: node.config().format_version(),
-            may_follow_set: upstream.is_some()
-                && sources.as_ref().is_none_or(|known| !known.nodes.is_empty()),
+            format_max: FORMAT_MAX,
+            sources: sources.nodes.iter().filter(|_| upstream.is_some()).map(Address::to_name).collect(),
             head: upstream.map(|upstream| upstream.takes_writes().to_name()),
-            sources: sources.unwrap_or_default().nodes.iter().map(Address::to_name).collect(),
-            successor: node.topology().successor().map(|known| (known.at.to_name(), known.term)),
-            awaits_cluster: node.topology().awaits_cluster(),
-            has_recent_report: node.topology().has_recent_report(),
-            replicas: node.log().replication().read_replicas().iter().map(Address::to_name).collect(),
+            replicas: known.replicas.iter().rev().chain(&sources.siblings).map(Address::to_name).collect(),
+            lineage: known.lineage,
+            cluster: node.topology().joined_placement().map(|placement| placement.map.cluster.clone()),
+            incarnation: state.authority.own,
+            has_stopped: state.is_replaced() || state.authority.stage == Stage::Refused,
             run_id: node.run_id().to_owned(),
-            caller_host,
             ..self
         }
+    }
+
+    /// Whether the node belongs to the set of this news.
+    pub(crate) fn is_of(&self, news: &News) -> bool {
+        let Status { data_set, lineage, cluster, .. } = self.clone();
+        news.concerns(&News { data_set, lineage, cluster, ..News::default() })
     }
 
     /// The first node of the chain of the node `at`, which has sent this status. `None` if it follows no node.
@@ -128,29 +133,9 @@ impl Status {
         self.role == role_name(Role::Primary)
     }
 
-    /// Whether the node or its replica set takes writes. A member names a primary only while its set has one.
-    pub(crate) fn has_writer(&self) -> bool {
-        self.is_primary() || !self.members.is_empty() && self.primary.is_some()
-    }
-
-    /// Whether the node is a primary that replaces no other: the original, a restored backup or another copy.
-    pub(crate) fn is_independent(&self) -> bool {
-        self.is_primary() && !self.was_promoted
-    }
-
     /// The id of the run that has written the node's last frame.
     pub(crate) fn last_run(&self) -> Option<&str> {
         self.runs.first().map(|(id, _)| id.as_str())
-    }
-
-    /// The term of the node's last durable frame.
-    pub(crate) fn term(&self) -> Option<u64> {
-        self.position.parse::<Position>().ok().map(|position| position.lsn.term())
-    }
-
-    /// Whether the node is a read replica that names no primary, because it takes over.
-    pub(crate) fn is_being_promoted(&self) -> bool {
-        !self.is_primary() && self.primary.is_none() && self.members.is_empty()
     }
 
     /// The data set of the node.

@@ -40,6 +40,18 @@ pub(crate) fn runtime() -> Result<Runtime> {
     runtime.map_err(|e| Error::new(Code::Io, format!("cannot start a runtime: {e}")))
 }
 
+/// Runs requests to other nodes in the calling thread.
+///
+/// # Errors
+/// As [`runtime`].
+pub(crate) fn block_on<T>(asking: impl Future<Output = T>) -> Result<T> {
+    let runtime = runtime()?;
+    let answer = runtime.block_on(asking);
+    // The lookup of a host name may still run.
+    runtime.shutdown_background();
+    Ok(answer)
+}
+
 /// The API key of tools, from the environment: on the command line other users could read it.
 pub(crate) fn api_key() -> Option<String> {
     emberkeep_client::internal::input::variable(name::ENV_KEY)?.into_string().ok()

@@ -30,16 +30,19 @@ pub(crate) fn promote(node: &Address, is_forced: bool) -> Result<String> {
     let target = if is_forced { "/v1/promote/force" } else { "/v1/promote" };
     let reply: Promotion = ask_for(node, Method::POST, target)?;
     let position = reply.position.as_deref().unwrap_or("unknown");
-    let lost = match (reply.handed_over, reply.behind_ms) {
-        (true, _) => "The old primary has handed over: nothing is lost.".to_owned(),
-        (_, Some(behind)) => format!(
-            "The old primary has not handed over. If it runs, stop it: otherwise two servers accept writes.\nThis \
-             node had all its data {} ago: writes that it accepted after that are missing here.",
-            show_span(std::time::Duration::from_millis(behind))
-        ),
-        _ => "The old primary has not handed over. If it runs, stop it: otherwise two servers accept writes.\nIt is \
-              unknown which writes are missing here: this node has not caught up with the server that it followed last."
+    let missing = match reply.behind_ms.map(std::time::Duration::from_millis) {
+        Some(behind) => {
+            format!("This node had all its writes {} ago, and later ones are lost.", show_span(behind))
+        }
+        None => "It is unknown which of its writes are lost: this node has not caught up since its startup."
             .to_owned(),
+    };
+    let lost = match reply.handed_over {
+        true => "The old primary has handed over: nothing is lost.".to_owned(),
+        false => format!(
+            "The old primary has not handed over. {missing}\nIf it runs or returns, the writes that it acknowledges until it \
+             hears of this node are lost too.\nThe data has format version 5, which release 0.3.0 cannot read."
+        ),
     };
     Ok(format!("{node} accepts writes now.\n{lost}\nLast position of the old primary here: {position}\n"))
 }

@@ -3,13 +3,10 @@
 //! Regression: a restore drill took the place of its original in the map, acknowledged writes were lost with it, and its deletes
 //! reached live keys.
 
-mod claims;
 mod detached;
 mod fenced;
-mod going_back;
+mod moved;
 mod outdated;
-mod promoted;
-mod replaced;
 
 use std::{
     fs, io,
@@ -30,14 +27,12 @@ use crate::{
         Cluster, Node, ReplyExt, Run, Security, Site, budget,
         client::{Reply, connect},
         endpoint::{JSON, ONE, key_target},
-        gate::Gate,
         ports::free_address,
         wait::eventually,
     },
 };
 
 const REFUSED: &str = "does not replace a replica set that still answers";
-const REPLACED: &str = "other nodes have replaced its set";
 const UNCONFIRMED: &str = "confirms its map";
 
 /// Two sets of one node, and a key of each with the value `live`.
@@ -126,74 +121,6 @@ fn restore(node: &Node, flags: &str) -> PathBuf {
     site.path(&format!("{name}-restored"))
 }
 
-/// A replica that has `key`, and then follows an address at which no node listens.
-fn cut_off_replica(primary: &Node, key: &str) -> Node {
-    let mut replica = primary.site.start("replica", &["--replica-of", &url(primary)]);
-    eventually(|| has(&replica, key, "live"));
-    replica.kill();
-    // The promotion would otherwise find the primary at its stored address, and be refused.
-    let role = replica.data_dir.join("ROLE");
-    let stored = fs::read_to_string(&role).unwrap();
-    fs::write(role, stored.replace(&url(primary), &url(&replica))).unwrap();
-    primary.site.start("replica", &["--replica-of", &url(&replica)])
-}
-
-/// Replaces the node of `set` by a read replica, which takes the write `later` from the other set. Both end up killed.
-fn replace_and_kill(live: &mut Live, set: usize) -> Node {
-    let (key, [original, other]) = (&live.keys[set], live.sets.get_disjoint_mut([set, 1 - set]).unwrap());
-    let mut successor =
-        live.site.start(format!("after-{}", original.name), &["--replica-of", &url(original)]);
-    eventually(|| has(&successor, key, "live"));
-    original.kill();
-    promote(&successor);
-    if set == 0 {
-        other.set_flags(&["--join", &url(&successor)]).restart();
-    }
-    eventually(|| lists(other, set, &successor));
-    eventually(|| put(other, key, "later") < 300);
-    // The successor of the first set would wait for a third one too.
-    if map(other)["sets"][2].is_null() {
-        wait_for_end_of_promotion(&successor);
-    }
-    successor.kill();
-    successor
-}
-
-/// Replaces the second set by a restored copy, which takes the write `later`. Both end up killed.
-fn replace_by_copy(live: &mut Cluster, key: &str) -> Node {
-    let mut copy = live.site.node(restore(&live[1], ""), &[]);
-    live[1..].iter_mut().for_each(Node::kill);
-    attach(&mut copy);
-    eventually(|| put(&live[0], key, "later") < 300);
-    copy.kill();
-    copy
-}
-
-/// Recovers a stopped member, and starts it as a single node at its old address.
-fn recover_alone(member: &mut Node) {
-    member.run_offline("cluster recover --accept-data-loss").is(0, &[]);
-    member.peers.clear();
-    member.set_flags(&[]).serve();
-}
-
-/// Starts a single node, which must follow the listed `successor` from its first request.
-fn starts_behind(original: &mut Node, successor: &Node, key: &str) {
-    original.serve();
-    assert_eq!(original.info("role"), "slave");
-    original.says(&format!("{} has replaced this server", url(successor)));
-    assert!(successor.is_running() || put(original, key, "lost") >= 400);
-}
-
-/// Waits until a promoted node has stored that it needs to inform its old primary no more.
-fn wait_for_end_of_promotion(node: &Node) {
-    eventually(|| fs::read_to_string(node.data_dir.join("ROLE")).unwrap().contains(r#""left_knows":true"#));
-}
-
-/// The term of the last frame.
-fn term(node: &Node) -> u64 {
-    node.json("/stats")["term"].as_u64().unwrap()
-}
-
 /// Whether the map of `node` lists `listed` for a set.
 fn lists(node: &Node, set: usize, listed: &Node) -> bool {
     map(node)["sets"][set].to_string().contains(&listed.http.to_string())
@@ -242,10 +169,4 @@ fn configure(dir: &Path, change: impl FnOnce(&mut Value)) -> Value {
     engine.set_config(config.to_string().as_bytes(), None).unwrap().wait().unwrap();
     engine.close().unwrap();
     config
-}
-
-/// Makes the map in a configuration later, and changes nothing else.
-fn skip_epochs(config: &mut Value, count: u64) {
-    let epoch = &mut config["placement"]["map"]["epoch"];
-    *epoch = json!(epoch.as_u64().unwrap() + count);
 }

@@ -12,6 +12,7 @@ mod databases;
 mod dev;
 mod exports;
 mod failover;
+mod forced;
 mod format;
 mod founding;
 mod lease;

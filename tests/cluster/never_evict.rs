@@ -165,7 +165,7 @@ fn a_plain_replica_changes_no_prefix_until_it_is_promoted() {
     assert!(replica.say("CONFIG SET never-evict c:").starts_with("-READONLY"));
     replica.wait_ready();
     primary.kill();
-    wait_for("the promotion", || replica.run("promote").ok());
+    wait_for("the promotion", || replica.run("promote --force").ok());
     eventually(|| prefixes(&replica) == json!(["a:", "b:"]));
 }
 

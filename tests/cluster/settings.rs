@@ -124,7 +124,7 @@ fn the_scope_of_eviction_outlasts_a_failover_a_restart_and_the_set() {
     let keys = set[first].say("DBSIZE");
     eventually(|| replica.say("DBSIZE") == keys);
     set.iter_mut().for_each(Node::kill);
-    replica.insist("POST", "/v1/promote", b"");
+    replica.insist("POST", "/v1/promote/force", b"");
     is_refused_when_full(replica.connect(), "after a promotion");
     replica.set_flags(FLAGS).restart();
     assert_eq!(replica.connect().say("CONFIG GET maxmemory-policy").items()[1].text(), "volatile-lru");

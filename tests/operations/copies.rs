@@ -87,7 +87,7 @@ fn a_replica_that_loses_its_primary_during_a_copy_is_promoted_with_its_old_data(
     primary.kill();
     old.verify(replica.at, &[]);
     replica.restart();
-    replica.run("promote").is(0, &[]);
+    replica.run("promote --force").is(0, &[]);
     old.verify(replica.at, &[]);
 }
 

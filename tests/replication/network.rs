@@ -135,7 +135,7 @@ fn a_primary_that_was_cut_off_during_a_promotion_steps_down_and_keeps_what_it_ha
         book.clone()
     };
     to_old.load.wait_for_more(100);
-    let reply = new.request("POST", "/v1/promote", b"");
+    let reply = new.request("POST", "/v1/promote/force", b"");
     let text = reply.text();
     assert!(reply.status == 200 && text.contains("\"handed_over\":false"), "{text}");
     new.put("new", b"1");

@@ -5,7 +5,8 @@
 //! | was restored, or its files were copied | is detached, without a single connection |
 //! | the same, but it names no other node | is an ordinary server |
 //! | was copied, and is served at the address of its original | continues as that node |
-//! | looks like the original, as a disk snapshot does, or was attached | is detached if the original answers |
+//! | looks like the original, as a disk snapshot does | is detached if the original answers |
+//! | was attached or recovered | begins an incarnation, or is detached and read-only if the original answers |
 //!
 //! The decision is stored before clients are served, and holds until `cluster attach`. A copy that is not detached distrusts its
 //! cluster map at first (`cluster::copies`).
@@ -14,31 +15,28 @@ use std::{net::TcpListener, sync::Arc, time::Duration};
 
 use emberkeep_client::internal::{Address, PeerKey};
 use emberkeep_storage::{
-    Fsync, Lsn,
+    Fsync,
     internal::{Role, holds_data, ledger::Ledger, vfs::Vfs},
 };
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::{
-    cli::peers::{find_successor, is_own},
+    cli::{peers::is_own, replica_set::RECOVERY_INTERRUPTED},
+    cluster,
     error::{Error, Result},
     node::{
         Node, Opening, Topology,
         replication::{Advertised, show_id},
         role::{
-            Claim, Decision,
-            origin::{Origin, REPLACED, SUPERSEDED, is_replaced},
+            Decision,
+            known::Known,
+            origin::{Origin, REFUSED, SUPERSEDED, is_replaced},
             restored,
         },
-        takeover::Replaced,
     },
     replica_set::{self, driver::Start, healing::Healing},
-    replication::{
-        failover::{Primary, Search, log_successor},
-        follower::{Status, last_in_common},
-        peer::Peer,
-    },
+    replication::peer::Peer,
     settings::Config,
     tool,
 };
@@ -70,12 +68,13 @@ impl Startup<'_> {
         }
         let (dir, peers) = (&self.settings.engine.data_dir, &self.settings.peers);
         self.apply_restored(&open)?;
+        self.apply_forced(&open)?;
         let decision = Decision::load(&*self.vfs, dir)?;
         let found = Origin::find(&self.vfs, dir, self.socket().as_deref())?;
         let is_copy = found != Origin::Original;
         // Without the socket, a copy is attached only if an operator has done that.
         let stored = if is_copy { Origin::find(&self.vfs, dir, None)? } else { Origin::Original };
-        // A member ignores `--replica-of`, and an attached one would take over its set.
+        // A member would ignore `--replica-of`.
         if stored == Origin::Attached && decision.member().is_some() && peers.replica_of.is_some() {
             let what = "this directory belongs to a member of a replica set, which cannot become a read replica: use an empty \
                         directory, or leave out --replica-of";
@@ -89,13 +88,14 @@ impl Startup<'_> {
             && !peers.members.is_empty()
             && holds_data(&*self.vfs, dir).map_err(Error::from_engine)?;
         if origin == Origin::Original && !founds_set {
-            return self.unless_duplicate(open(None)?, &decision, &stored);
+            return self.unless_duplicate(open(None)?, &stored);
         }
         // Only the data says whether it belongs to a cluster. A follower stays read-only: a write would fork its log.
         let is_read_only =
-            follows || founds_set || matches!(&origin, Origin::Detached(why) if is_replaced(why));
+            follows || founds_set || matches!(&origin, Origin::Detached(why) if has_other_writer(why));
         let (node, _) = open(Some(if is_read_only { Opening::Member(None) } else { Opening::Primary }))?;
-        let has_peers = follows || decision.left.is_some() || !decision.replicas.is_empty();
+        let has_peers =
+            follows || decision.left.is_some() || !Known::load(&*self.vfs, dir).replicas.is_empty();
         let names_others = has_peers || node.topology().placement().is_some() || peers.join.is_some();
         let has_moved = || !follows && own_set(node.topology()).iter().any(|at| is_own(at, self.http));
         match &origin {
@@ -113,23 +113,50 @@ impl Startup<'_> {
             );
         }
         if !has_peers && !founds_set {
-            return self.unless_duplicate((node, None), &decision, &stored);
+            return self.unless_duplicate((node, None), &stored);
         }
-        if let Some(why) = self.find_original(&node, &decision, is_copy)? {
+        if let Some(why) = self.find_original(&node)? {
             return self.detach(node, &why);
         }
         // The node may now call other nodes, and must do so before it opens its data.
         if stored != Origin::Copied {
             if is_copy { Origin::Attached } else { Origin::Original }.save(&*self.vfs, dir, None)?;
         }
-        let founds_successor = founds_set && node.topology().has_inherited_map();
         node.engine().close().map_err(Error::from_engine)?;
         drop(node);
-        let opened = open(None)?;
-        if founds_successor {
-            opened.0.topology().begin_takeover(Claim::Firm);
+        self.unless_duplicate(open(None)?, &stored)
+    }
+
+    /// Begins the incarnation of `cluster attach` or `cluster recover`. The directory of a follower has only moved.
+    fn apply_forced(&self, open: &impl Fn(Option<Opening>) -> Result<Opened>) -> Result<()> {
+        let dir = &self.settings.engine.data_dir;
+        if Origin::find(&self.vfs, dir, None)? != Origin::Forced {
+            return Ok(());
         }
-        self.unless_duplicate(opened, &decision, &stored)
+        let decision = Decision::load(&*self.vfs, dir)?;
+        // `cluster recover` was interrupted, and keeps its mark for the next attempt.
+        if decision.membership.as_ref().is_some_and(|membership| membership.is_given_up) {
+            return Err(Error::invalid(format!("{RECOVERY_INTERRUPTED}, dir={}", dir.display())));
+        }
+        let is_follower = decision.follows.is_some()
+            || decision.membership.is_some()
+            || self.settings.peers.replica_of.is_some()
+            || Ledger::exists(&*self.vfs, dir).map_err(Error::from_engine)?;
+        let origin =
+            if is_follower { Origin::Attached } else { self.force(&open(Some(Opening::Primary))?.0)? };
+        origin.save(&*self.vfs, dir, None)
+    }
+
+    /// Returns the new mark of the directory, and closes it.
+    fn force(&self, node: &Node) -> Result<Origin> {
+        let topology = node.topology();
+        let is_alone = topology.placement().is_none() && topology.known().contacts().next().is_none();
+        let origin = match tool::block_on(cluster::check_at_startup(node, self.key.cloned()))? {
+            _ if is_alone => Origin::Attached,
+            Ok(highest) => topology.force(highest).map(|_synced_by_close| Origin::Original)?,
+            Err(refusal) => Origin::Detached(format!("{REFUSED} ({})", refusal.detail())),
+        };
+        node.engine().close().map(|()| origin).map_err(Error::from_engine)
     }
 
     /// Makes the directory of a restored cluster a set of the new cluster. That names no live node, so it needs no `attach`.
@@ -157,17 +184,11 @@ impl Startup<'_> {
         // This flag cannot have been copied with the directory: the operator seeds a new replica.
         if self.settings.peers.replica_of.is_some()
             && !decision.has_followed()
-            && ![Origin::by_operator(), Origin::repaired(), Origin::at_successor()].contains(&origin)
+            && ![Origin::by_operator(), Origin::repaired()].contains(&origin)
         {
             return Ok(Origin::Original);
         }
-        // The flag is outdated if it names an old primary that this node would inform of its promotion.
-        let is_outdated = |flag: &Address| {
-            !decision.left_knows
-                && decision.predates_promotion(flag, &*self.vfs, &self.settings.engine.data_dir)
-        };
-        let may_follow = decision.is_follower()
-            || self.settings.peers.replica_of.as_ref().is_some_and(|flag| !is_outdated(flag));
+        let may_follow = decision.is_follower() || self.settings.peers.replica_of.is_some();
         let origin = if may_follow && origin == Origin::Attached { Origin::Original } else { origin };
         Ok(match (origin, decision.member()) {
             (Origin::Original | Origin::Copied, Some((_, at))) if is_own(&at, self.http) => Origin::Original,
@@ -179,12 +200,10 @@ impl Startup<'_> {
     }
 
     /// Puts the directory into service, unless other nodes serve its part of the cluster.
-    fn unless_duplicate(&self, (node, seat): Opened, decision: &Decision, stored: &Origin) -> Result<Opened> {
+    fn unless_duplicate(&self, (node, seat): Opened, stored: &Origin) -> Result<Opened> {
         let is_copy = *stored != Origin::Original;
-        // A promoted replica has to reach its old primary, so that it steps down.
         if node.log().role() == Role::Primary
-            && decision.uninformed_primary().is_none()
-            && let Some(why) = self.find_original(&node, decision, is_copy)?
+            && let Some(why) = self.find_original(&node)?
         {
             return self.detach(node, &why);
         }
@@ -193,14 +212,6 @@ impl Startup<'_> {
             tracing::info!("this directory is a copy: it serves keys once the cluster has confirmed its map");
             node.topology().distrust_map();
             origin = Origin::Attached;
-            // A read replica takes over only by a promotion.
-            if node.log().role() == Role::Primary || seat.is_some() {
-                match stored {
-                    // A restart must not take a move for an operator's decision.
-                    Origin::Copied => origin = Origin::Copied,
-                    _ => node.topology().begin_takeover(Claim::Firm),
-                }
-            }
         }
         // A full disk must not prevent a restart.
         if let Err(error) = node.topology().remember_flag(self.settings.peers.replica_of.clone()) {
@@ -212,34 +223,11 @@ impl Startup<'_> {
         Ok((node, seat))
     }
 
-    /// Steps down if the `search` finds that this primary was replaced while it was down, or while it loaded its data.
-    ///
-    /// # Errors
-    /// `Io`; `Unsupported` if `ROLE` cannot be read.
-    pub(super) fn step_down_if_replaced(&self, node: &Node, search: &Search) -> Result<()> {
-        if node.topology().is_detached() {
-            return Ok(());
-        }
-        let search = |own: &Primary<'_>| search.after_load(own, node);
-        match find_successor(self.settings, self.http, &node.storage().vfs(), self.key, search)? {
-            Some(Replaced::By(successor)) => {
-                log_successor(&successor);
-                node.topology().hand_over(successor).map(drop)
-            }
-            Some(Replaced::InPlace) => self.mark_detached(node, REPLACED),
-            None => Ok(()),
-        }
-    }
-
-    fn detach(&self, node: Node, why: &str) -> Result<Opened> {
-        self.mark_detached(&node, why).map(|()| (node, None))
-    }
-
     /// Detaches the node, also for later startups.
     ///
     /// # Errors
     /// `Io`.
-    fn mark_detached(&self, node: &Node, why: &str) -> Result<()> {
+    fn detach(&self, node: Node, why: &str) -> Result<Opened> {
         Origin::Detached(why.to_owned()).save(&*self.vfs, node.storage().data_dir(), None)?;
         if why == SUPERSEDED {
             node.topology().note_superseded();
@@ -248,7 +236,7 @@ impl Startup<'_> {
             tracing::warn!("--replica-of {primary} has no effect while this server is detached");
         }
         // Clients of the cluster may still connect to it.
-        if is_replaced(why) && node.log().role() == Role::Primary {
+        if has_other_writer(why) && node.log().role() == Role::Primary {
             node.engine().demote().map_err(Error::from_engine)?;
         }
         // Not `--advertise`: it may have been copied too.
@@ -258,35 +246,32 @@ impl Startup<'_> {
         let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         let http = address(self.http).and_then(|at| format!("{scheme}://{}", at.authority()).parse().ok());
         node.topology().detach(why, http.map(|http| Advertised { http, resp: self.resp.and_then(address) }));
-        Ok(())
+        Ok((node, None))
     }
 
     /// Whether the member with this id runs at this address. This process accepts no link yet.
     fn member_answers(&self, id: u64, at: &Address) -> Result<bool> {
         let (peer, route) = (Peer::new(at.clone(), self.key.cloned()), replica_set::link::route_to(id));
         let linked = peer.upgrade(&route, replica_set::message::PROTOCOL);
-        run(async { matches!(timeout(ANSWER_DEADLINE, linked).await, Ok(Ok(_))) })
+        tool::block_on(async { matches!(timeout(ANSWER_DEADLINE, linked).await, Ok(Ok(_))) })
     }
 
-    /// Looks for another node that the cluster map lists for this set, and that serves it. Returns the reason to detach.
-    fn find_original(&self, node: &Node, decision: &Decision, is_copy: bool) -> Result<Option<String>> {
+    /// Looks for another node that the cluster map lists for this set, and that serves it in the same incarnation. Returns the reason to detach.
+    fn find_original(&self, node: &Node) -> Result<Option<String>> {
         let others: Vec<_> =
             own_set(node.topology()).into_iter().filter(|at| !is_own(at, self.http)).collect();
         if others.is_empty() {
             return Ok(None);
         }
         let data_set = show_id(node.engine().data_set().map_err(Error::from_engine)?.id);
+        let own = node.topology().authority().authority.own;
         let serves = async |at: Address| {
             let peer = Peer::new(at.clone(), self.key.cloned());
             let status = timeout(ANSWER_DEADLINE, peer.status()).await.ok()?.ok()?;
-            (status.data_set == data_set && (status.is_primary() || !status.members.is_empty())).then(|| {
-                match is_successor(&status, node, decision, is_copy) {
-                    true => REPLACED.to_owned(),
-                    false => still_answers(&at),
-                }
-            })
+            let is_same = status.data_set == data_set && status.incarnation == own;
+            (is_same && (status.is_primary() || !status.members.is_empty())).then(|| still_answers(&at))
         };
-        Ok(run(join_all(others.into_iter().map(serves)))?.into_iter().flatten().next())
+        Ok(tool::block_on(join_all(others.into_iter().map(serves)))?.into_iter().flatten().next())
     }
 
     /// Names the HTTP socket so that no two running servers have the same name. The host name is not enough: clones of a machine
@@ -305,25 +290,11 @@ fn own_set(topology: &Topology) -> Vec<Address> {
     placement.map.nodes(placement.own).iter().map(|listed| listed.http.clone()).collect()
 }
 
-/// Whether the server with this `status` has replaced the `node`, rather than being the original that it was copied from.
-fn is_successor(status: &Status, node: &Node, decision: &Decision, is_copy: bool) -> bool {
-    // Two takeovers can begin the same term, so each side is compared with the last term that they share.
-    let term = node.storage().stats().appended.term();
-    let shared = last_in_common(&node.engine().runs(), &status.runs).map_or(term, |lsn| Lsn(lsn).term());
-    // The cluster has gone back to a node that lacks the promotion of this one.
-    let was_given_up = decision.left.is_some() && term > shared;
-    // The original of an old copy may have begun a term in an election.
-    was_given_up || status.term() > Some(shared) && (!is_copy || status.members.is_empty())
+/// Whether a copy is detached because other nodes take the writes that its clients would send to it.
+fn has_other_writer(why: &str) -> bool {
+    is_replaced(why) || why.starts_with(REFUSED)
 }
 
 fn still_answers(original: &Address) -> String {
     format!("its original was still running at {original}")
-}
-
-fn run<T>(asking: impl Future<Output = T>) -> Result<T> {
-    let runtime = tool::runtime()?;
-    let answer = runtime.block_on(asking);
-    // The lookup of a host name may still run.
-    runtime.shutdown_background();
-    Ok(answer)
 }

@@ -15,7 +15,7 @@ use crate::{
     error::{Code, Error, Result},
     node::{
         Node, Role,
-        role::{Decision, origin::Origin},
+        role::{Decision, known::Known, origin::Origin},
         upgrade::{FORMAT_MIN, UPGRADE_PATH},
     },
     replica_set::{
@@ -44,7 +44,9 @@ pub(super) fn check_older_data(config: &Config, vfs: &Arc<dyn Vfs>, key: Option<
     }
     let stored = Decision::load(&**vfs, &engine.data_dir)?;
     let known = match Origin::find(vfs, &engine.data_dir, None)? {
-        Origin::Original | Origin::Attached => known_nodes(stored, config),
+        Origin::Original | Origin::Forced | Origin::Attached => {
+            [known_nodes(stored, config), Known::load(&**vfs, &engine.data_dir).replicas].concat()
+        }
         // A copy must not call the nodes of its original. It may seed a new read replica, though.
         _ => config.peers.replica_of.iter().filter(|_| !stored.has_followed()).cloned().collect(),
     };
@@ -73,7 +75,7 @@ fn known_nodes(stored: Decision, Config { peers, .. }: &Config) -> Vec<Address> 
     let members =
         set.into_iter().flat_map(|set| set.members).filter_map(|(_, member)| member.http.parse().ok());
     let flags = peers.members.iter().chain(&peers.join).chain(&peers.replica_of).cloned();
-    members.chain(flags).chain(stored.follows).chain(stored.replicas).collect()
+    members.chain(flags).chain(stored.follows).collect()
 }
 
 /// Marks a new replica set with the newest version up to `wanted` that all its founders read. So a member that dies later blocks no

@@ -15,6 +15,7 @@ use emberkeep_storage::Lsn;
 use self::slots::{Log, recency};
 use super::inquiry::{Answer, Answers};
 use crate::{
+    authority::{Grant, Incarnation},
     node::{
         cluster::ClusterMetadata,
         recovery::{RecoveryPlan, Survivor},
@@ -297,6 +298,12 @@ impl<'a> Situation<'a> {
         (common.map.cluster, common.zones) = (name, policy.clone());
         common.map.epoch += 1;
         common.map.moves.clear();
+        // The survivors of a set may have missed its last incarnation.
+        let founders =
+            self.sets.iter().filter_map(|(number, remains)| Some((*number, remains.founder?.1.incarnation)));
+        let forced = founders.filter(|(_, granted)| *granted != Incarnation::default());
+        common.grants =
+            forced.map(|(number, granted)| (number, Grant { granted, decided: granted })).collect();
         for (number, set) in &mut common.map.sets {
             set.nodes = Vec::from_iter(self.sets[number].founder.map(|(at, founder)| Advertised {
                 http: at.clone(),

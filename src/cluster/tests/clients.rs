@@ -13,10 +13,10 @@ use emberkeep_client::internal::slot_of;
 use emberkeep_storage::{Condition, Expiry, internal::random::Random};
 use tokio::time::{sleep, timeout};
 
-use super::world::{World, number_of};
+use super::world::World;
 use crate::{
     error::Code,
-    node::{Node, Put},
+    node::{Node, Put, Role},
     placement::Owner,
     tool::crash_test::{
         clock::Clock,
@@ -38,6 +38,8 @@ pub(super) enum Symptom {
     RevivedKey,
     /// A client misses the last write of a key.
     LostWrite,
+    TwoWriters,
+    NoWriter,
     /// A timeout, or a history that is too hard to check.
     Unfinished,
 }
@@ -79,14 +81,21 @@ impl Clients {
     pub(super) async fn ask(&self, key: KeyId, ask: Ask, begin: usize) -> bool {
         let (asked, name, mut at) = (self.clock.now(), format!("key{key}"), begin);
         for _ in 0..5 {
-            let Some((cluster, is_alive)) = self.world.running(at) else { return false };
+            let Some((cluster, is_alive)) = self.world.serving(at) else { return false };
+            if let Some(upstream) = cluster.node.log().upstream() {
+                at = self.world.machine_at(&upstream.primary).unwrap_or(at);
+                continue;
+            }
             let (node, slot) = (&cluster.node, slot_of(name.as_bytes()));
             let Ok(Ok(placement)) = timeout(PATIENCE, node.topology().wait_for_owner(slot)).await else {
                 return false;
             };
             if let Some(Owner::Other(_, set)) = placement.as_ref().map(|placement| placement.owner(slot)) {
-                at = number_of(&set.nodes[0].http);
+                at = self.world.machine_at(&set.nodes[0].http).unwrap_or(at);
                 continue;
+            }
+            if node.log().role() != Role::Primary {
+                return false;
             }
             let outcome = timeout(PATIENCE, perform(node, name.as_bytes(), ask)).await;
             let outcome = match outcome {
@@ -137,7 +146,10 @@ async fn perform(node: &Node, key: &[u8], ask: Ask) -> Result<Outcome, ()> {
             let value = write.to_string().into();
             let (expiry, condition) = (Expiry::Never, Condition::Always);
             let put = Put { key, value, content_type: None, expiry, condition, level: None };
-            let written = node.put(&put).await.map_err(|error| assert_eq!(error.code(), Code::Moving))?;
+            let written = node
+                .put(&put)
+                .await
+                .map_err(|error| assert!(matches!(error.code(), Code::Moving | Code::ReadOnly)))?;
             let done = Outcome::Done { version: written.seq, created: None, expires_at: None };
             Ok(node.log().wait_for(written.barrier).await.map_or(Outcome::Unknown, |()| done))
         }

@@ -1,6 +1,8 @@
 //! The machines of a simulated cluster, the network between them, and the fault that hits them.
 
 use std::{
+    collections::BTreeSet,
+    path::Path,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
@@ -13,23 +15,13 @@ use emberkeep_storage::{
     Background, Components, Cursor, Key, Settings,
     internal::sim::{choice::Choice, clock::SimClock, disk::SimDisk},
 };
-use tokio::{
-    runtime::Handle,
-    task::JoinHandle,
-    time::{sleep, timeout},
-};
+use tokio::{runtime::Handle, task::JoinHandle, time::sleep};
 
+use super::wire::Wire;
 use crate::{
-    cluster::{
-        driver::drive,
-        handlers::Cluster,
-        hints::Hints,
-        message::{ASK, NEXT_PIECE, Reply, Request, decode, encode},
-        sets::{Answered, Probed, Transport},
-        visitor::Visitor,
-    },
-    node::{Node, Opening, replication::Names},
-    replica_set::peer_server::Respond,
+    authority::{Incarnation, Stage},
+    cluster::{driver::drive, handlers::Cluster, hints::Hints, message::Request, news},
+    node::{Node, Opening, authority::News, replication::Names, role::Decision},
 };
 
 const FIRST_PORT: u16 = 8000;
@@ -59,19 +51,24 @@ pub(super) struct Fault {
 
 /// A planted bug, which must be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::enum_variant_names, reason = "each is something that was left out")]
-pub(super) enum Bug {
+pub(in crate::cluster) enum Bug {
     /// The old set continues to serve its slots.
     NotFrozen,
     /// The new set does not remove the leftovers of a cancelled move.
     NotDropped,
     /// LSNs of the new set may be lower than those of the old one.
     NotNumbered,
+    /// The first set does not store that it has refused an incarnation.
+    ForgottenRefusal,
+    /// An incarnation announces itself before its grant.
+    EarlyAnnouncement,
+    /// A grant keeps the moves of its set.
+    KeptMove,
 }
 
 pub(super) struct World {
     seed: u64,
-    bug: Option<Bug>,
+    pub bug: Option<Bug>,
     state: Mutex<Shape>,
 }
 
@@ -84,13 +81,25 @@ pub(super) struct Shape {
     /// Messages since the change has begun.
     pub messages: Option<u64>,
     /// The links that are cut.
-    cut: Vec<[usize; 2]>,
+    pub cut: Vec<[usize; 2]>,
     /// How long the request for a piece takes.
     pub piece_delay: Duration,
+    /// The interval of the engines' background work.
+    pub tick: Duration,
+    /// The requests that are delayed.
+    pub holds: Option<fn(&Request) -> bool>,
+    /// The incarnations that a first set has refused.
+    pub refused: BTreeSet<Incarnation>,
+    pub loses_refusals: bool,
 }
 
 pub(super) struct Machine {
-    disk: SimDisk,
+    pub disk: SimDisk,
+    /// Added to [`FIRST_PORT`].
+    pub port: u16,
+    pub join: Option<Address>,
+    starts: u8,
+    was_started: bool,
     /// How far the machine's system clock is ahead.
     skew_ms: i64,
     pub running: Option<Running>,
@@ -100,6 +109,8 @@ pub(super) struct Machine {
 pub(super) struct Running {
     cluster: Arc<Cluster>,
     is_alive: Arc<AtomicBool>,
+    /// It has asked the other nodes for news, and takes clients.
+    is_serving: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -110,19 +121,24 @@ impl Drop for Running {
     }
 }
 
-fn address(at: usize) -> Address {
-    Address::new("localhost", FIRST_PORT + at as u16)
-}
-
-pub(super) fn number_of(address: &Address) -> usize {
-    usize::from(address.port() - FIRST_PORT)
+fn address(port: u16) -> Address {
+    Address::new("127.0.0.1", FIRST_PORT + port)
 }
 
 impl World {
     /// Machines with these clock skews, which do not run yet.
     pub(super) fn new(seed: u64, bug: Option<Bug>, skews_ms: &[i64]) -> Arc<World> {
-        let machine = |skew_ms: &i64| Machine { disk: SimDisk::new(), skew_ms: *skew_ms, running: None };
-        let state = Shape { machines: skews_ms.iter().map(machine).collect(), ..Shape::default() };
+        let machine = |(port, skew_ms): (u16, &i64)| Machine {
+            disk: SimDisk::new(),
+            port,
+            join: (1..3).contains(&port).then(|| address(0)),
+            starts: 0,
+            was_started: false,
+            skew_ms: *skew_ms,
+            running: None,
+        };
+        let machines = (0..).zip(skews_ms).map(machine).collect();
+        let state = Shape { machines, tick: Duration::from_millis(1), ..Shape::default() };
         Arc::new(World { seed, bug, state: Mutex::new(state) })
     }
 
@@ -156,39 +172,126 @@ impl World {
         self.state.lock().unwrap()
     }
 
-    pub(super) fn start(self: &Arc<Self>, at: usize) {
-        let disk = self.state().machines[at].disk.clone();
-        let clock = SimClock::new();
-        clock.jump_wall(self.state().machines[at].skew_ms);
+    pub(super) fn address(&self, at: usize) -> Address {
+        address(self.state().machines[at].port)
+    }
+
+    /// The running machine with this address.
+    pub(super) fn machine_at(&self, at: &Address) -> Option<usize> {
+        self.state().machines.iter().position(|it| it.running.is_some() && FIRST_PORT + it.port == at.port())
+    }
+
+    pub(super) fn is_cut(&self, one: usize, other: usize) -> bool {
+        self.state().cut.iter().any(|cut| [[one, other], [other, one]].contains(cut))
+    }
+
+    /// Opens the data in this role, or else in the stored one.
+    pub(super) fn open(self: &Arc<Self>, at: usize, opening: Option<Opening>) -> (Arc<Node>, Wire) {
+        let (node, _) = self.open_with_clock(at, opening);
+        (node, Wire { from: at, is_alive: Arc::new(AtomicBool::new(true)), world: self.clone() })
+    }
+
+    fn open_with_clock(&self, at: usize, opening: Option<Opening>) -> (Arc<Node>, SimClock) {
+        let (mut state, clock) = (self.state(), SimClock::new());
+        let machine = &mut state.machines[at];
+        machine.starts += 1;
+        clock.jump_wall(machine.skew_ms);
+        let follows = Decision::load(&machine.disk, Path::new("/data")).unwrap().follows;
+        let opening =
+            opening.or(follows.map(|primary| Opening::Replica(primary, None))).unwrap_or(Opening::Primary);
         let components = Components {
-            vfs: Arc::new(disk),
+            vfs: Arc::new(machine.disk.clone()),
             clock: Arc::new(clock.clone()),
-            seed: [at as u8 + 1; 32],
+            seed: std::array::from_fn(|byte| if byte == 0 { machine.starts } else { at as u8 + 1 }),
             background: Background::Manual,
             policy: None,
         };
         let settings = Settings { segment_bytes: 1 << 20, stripes: Some(4), ..Settings::new("/data") };
-        let node = Arc::new(Node::open(settings, components, Opening::Primary, Default::default()).unwrap());
-        node.log().set_names(Names { http: format!(":{}", FIRST_PORT + at as u16), resp: None });
-        if at > 0 {
+        let node = Arc::new(Node::open(settings, components, opening, Default::default()).unwrap());
+        node.log().set_names(Names { http: format!(":{}", FIRST_PORT + machine.port), resp: None });
+        (node, clock)
+    }
+
+    pub(super) fn start(self: &Arc<Self>, at: usize) {
+        self.start_as(at, None);
+    }
+
+    pub(super) fn start_replica(self: &Arc<Self>, at: usize, of: usize) {
+        let data_set = self.running(of).unwrap().0.node.engine().data_set().unwrap();
+        self.start_as(at, Some(Opening::Replica(self.address(of), Some(data_set))));
+    }
+
+    /// Starts a stopped machine that has a part in the cluster, unless another one has its address.
+    pub(super) fn restart(self: &Arc<Self>, at: usize) {
+        let has_part = {
+            let machine = &self.state().machines[at];
+            machine.was_started && machine.running.is_none()
+        };
+        if has_part && self.machine_at(&self.address(at)).is_none() {
+            self.start(at);
+        }
+    }
+
+    fn start_as(self: &Arc<Self>, at: usize, opening: Option<Opening>) {
+        let (node, clock) = self.open_with_clock(at, opening);
+        let (join, tick) = {
+            let state = self.state();
+            (state.machines[at].join.clone(), state.tick)
+        };
+        if join.is_some() {
             node.topology().await_cluster();
         }
-        let is_alive = Arc::new(AtomicBool::new(true));
+        let [is_alive, is_serving] = [true, false].map(|is| Arc::new(AtomicBool::new(is)));
         let wire = Wire { from: at, is_alive: is_alive.clone(), world: self.clone() };
-        let mut cluster = Cluster::new(Arc::new(wire), Hints::new().0, node.clone(), None, Handle::current());
-        (cluster.drops_nothing, cluster.numbers_nothing) =
-            (self.bug == Some(Bug::NotDropped), self.bug == Some(Bug::NotNumbered));
+        let mut cluster =
+            Cluster::new(Arc::new(wire.clone()), Hints::new().0, node.clone(), None, Handle::current());
+        cluster.bug = self.bug;
         let cluster = Arc::new(cluster);
+        node.topology().consult(Arc::<Cluster>::downgrade(&cluster));
+        let serve = {
+            let (cluster, node, is_serving) = (cluster.clone(), node.clone(), is_serving.clone());
+            async move {
+                news::exchange_with_all(&node, &wire, false).await;
+                is_serving.store(true, Ordering::SeqCst);
+                let spread = news::spread(node.clone(), cluster.transport.clone());
+                tokio::join!(drive(cluster, join), spread, wire.follow(node));
+            }
+        };
+        let announces_early = self.bug == Some(Bug::EarlyAnnouncement);
         let engine = async move {
             loop {
                 node.engine().step().unwrap();
-                clock.advance(Duration::from_millis(1));
-                sleep(Duration::from_millis(1)).await;
+                if let Some(own) = announces_early.then(|| node.topology().authority().authority)
+                    && own.stage == Stage::Asking
+                {
+                    node.topology()
+                        .hear(News { incarnation: own.own, ..node.topology().news().unwrap() })
+                        .unwrap();
+                }
+                clock.advance(tick);
+                sleep(tick).await;
             }
         };
-        let join = (at > 0).then(|| address(0));
-        let tasks = vec![tokio::spawn(engine), tokio::spawn(drive(cluster.clone(), join))];
-        self.state().machines[at].running = Some(Running { cluster, is_alive, tasks });
+        let tasks = vec![tokio::spawn(engine), tokio::spawn(serve)];
+        let machine = &mut self.state().machines[at];
+        (machine.running, machine.was_started) =
+            (Some(Running { cluster, is_alive, is_serving, tasks }), true);
+    }
+
+    pub(super) fn copy_of_disk(&self, at: usize) -> SimDisk {
+        self.state().machines[at].disk.after_kill()
+    }
+
+    pub(super) fn kill(&self, at: usize) {
+        let disk = self.copy_of_disk(at);
+        let machine = &mut self.state().machines[at];
+        (machine.disk, machine.running) = (disk, None);
+    }
+
+    /// As [`running`](Self::running), once the node takes clients.
+    pub(super) fn serving(&self, at: usize) -> Option<(Arc<Cluster>, Arc<AtomicBool>)> {
+        let is_serving = self.state().machines.get(at)?.running.as_ref()?.is_serving.load(Ordering::SeqCst);
+        self.running(at).filter(|_| is_serving)
     }
 
     pub(super) fn running(&self, at: usize) -> Option<(Arc<Cluster>, Arc<AtomicBool>)> {
@@ -202,14 +305,14 @@ impl World {
     }
 
     /// Returns the number of a new message, or 0 before the change begins.
-    fn count_message(&self) -> u64 {
+    pub(super) fn count_message(&self) -> u64 {
         let mut state = self.state();
         state.messages = state.messages.map(|count| count + 1);
         state.messages.unwrap_or(0)
     }
 
     /// Causes the fault if it is due at this message.
-    fn pass(self: &Arc<Self>, message: u64, is_before: bool) {
+    pub(super) fn pass(self: &Arc<Self>, message: u64, is_before: bool) {
         let mut state = self.state();
         let Some(fault) =
             state.fault.take_if(|fault| fault.message == message && fault.is_before == is_before)
@@ -239,84 +342,5 @@ impl World {
                 _ => world.start(fault.party),
             }
         });
-    }
-}
-
-/// The transport of a node.
-struct Wire {
-    from: usize,
-    is_alive: Arc<AtomicBool>,
-    world: Arc<World>,
-}
-
-impl Transport for Wire {
-    fn status(&self, of: &Address) -> Probed {
-        let map = self.world.running(0).and_then(|(first, _)| first.node.topology().placement());
-        let mut listed =
-            map.iter().flat_map(|placement| placement.map.sets.values()).flat_map(|set| &set.nodes);
-        if self.from == 0 && number_of(of) != 0 && listed.all(|node| node.http != *of) {
-            return Box::pin(async {
-                Err(crate::replication::peer::NoReply::NotReady("it is joining".to_owned()))
-            });
-        }
-        // Otherwise only the first set asks, for a rival at its own address.
-        assert_eq!(
-            (self.from, number_of(of)),
-            (0, 0),
-            "no address changes here, so {of} must stay in the map"
-        );
-        let (cluster, _) = self.world.running(0).expect("it asks");
-        Box::pin(async move {
-            let engine = cluster.node.engine();
-            Ok(crate::replication::status::Status::of(engine, engine.position().await.unwrap()).unwrap())
-        })
-    }
-
-    fn call(&self, to: &Address, of: Option<&str>, kind: u8, request: Vec<u8>, within: Duration) -> Answered {
-        let (from, to, world, is_alive) =
-            (self.from, number_of(to), self.world.clone(), self.is_alive.clone());
-        let of = of.map(str::to_owned);
-        let lost = async move {
-            sleep(within).await;
-            Err("no answer".to_owned())
-        };
-        Box::pin(async move {
-            let delay = world.state().piece_delay * (kind == NEXT_PIECE).into();
-            sleep(Duration::from_micros(200) + delay).await;
-            let message = world.count_message();
-            world.pass(message, true);
-            let is_cut = || world.state().cut.iter().any(|cut| [[from, to], [to, from]].contains(cut));
-            let Some((cluster, receiver)) = world.running(to) else { return Err("refused".to_owned()) };
-            if is_cut() || !is_alive.load(Ordering::SeqCst) {
-                return lost.await;
-            }
-            if of.is_some()
-                && cluster.node.topology().placement().map(|placement| placement.map.cluster.clone()) != of
-            {
-                world.pass(message, false);
-                return Err("another cluster".to_owned());
-            }
-            // The second set: the first one completes no move of its own slots that it has not frozen.
-            if world.bug == Some(Bug::NotFrozen)
-                && to == 1
-                && kind == ASK
-                && matches!(decode(&request), Ok(Request::Freeze(_)))
-            {
-                return Ok(encode(&Reply::Frozen(cluster.node.storage().stats().durable.0)).into());
-            }
-            let visitor = Visitor::new(cluster, "localhost".to_owned());
-            // The request is handled to the end, even if the caller has gone.
-            let answer = tokio::spawn({
-                let world = world.clone();
-                async move {
-                    let answer = visitor.answer(kind, request.into()).await;
-                    world.pass(message, false);
-                    answer
-                }
-            });
-            let answer = timeout(within, answer).await.map_err(|_| "too late".to_owned())?.unwrap();
-            let is_there = receiver.load(Ordering::SeqCst) && is_alive.load(Ordering::SeqCst);
-            if is_cut() || !is_there { lost.await } else { answer.map(Into::into) }
-        })
     }
 }

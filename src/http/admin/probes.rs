@@ -23,7 +23,7 @@ use crate::{
         peer::links,
     },
     node::Greeting,
-    replication::failover::{ASKS_REPLICAS, Search},
+    node::authority::News,
     sync::Mutex,
 };
 
@@ -74,7 +74,8 @@ pub struct Loading {
     progress: Mutex<String>,
     /// For nodes that want to form a replica set with this one.
     pub greeting: Greeting,
-    pub(crate) search: Search,
+    /// The highest incarnation of this node's set, as stored or as heard since. `None` until the startup has read it.
+    pub(crate) news: Mutex<Option<News>>,
 }
 
 impl Loading {
@@ -85,11 +86,16 @@ impl Loading {
 
     /// The progress of loading the data.
     pub(crate) fn progress(&self) -> String {
-        if self.search.may_miss_promotion() {
-            return ASKS_REPLICAS.to_owned();
-        }
         let progress = self.progress.lock();
         if progress.is_empty() { "starting to read the data".to_owned() } else { progress.clone() }
+    }
+
+    /// Keeps the news of a higher incarnation, until the node can store it.
+    pub(crate) fn hear(&self, news: News) {
+        let mut known = self.news.lock();
+        if known.as_ref().is_some_and(|own| own.concerns(&news) && news.incarnation > own.incarnation) {
+            *known = Some(news);
+        }
     }
 
     /// The reply to a probe or a greeting while the data is loaded; `None` for any other request.

@@ -3,16 +3,13 @@
 //! | request | reply |
 //! |---|---|
 //! | `GET /v1/log/status` | the data set, the position and the primary of this node; with `?backup=true` also its map and its staleness |
-//! | `GET /v1/log/status?candidate=ADDRESS&data_set=ID&run_id=ID` | the same, for a caller that is being promoted: a read replica first records it as a sibling |
-//! | the same with `replica=ADDRESS` | for a later node of a chain: this node asks it after a restart |
-//! | `GET /v1/log/status?successor=ADDRESS&data_set=ID&term=N` | the status: a read replica first records the successor, and a primary that is starting follows it |
+//! | `GET /v1/log/status?news=JSON&from=ADDRESS` | takes the highest incarnation that the caller knows, and answers with its own |
 //! | `POST /v1/log/backup?age_ms=N` | a backup is complete |
 //! | `POST /v1/log/lease?id=ID&after=LSN[&snapshot=LSN][&done=N&left=N&steps=N][&end=true]` | keeps that log and snapshot for 20 s; a backup adds its progress |
 //! | `GET /v1/log/snapshot?after=LSN` | the description of a snapshot that is newer than this LSN; 204 if there is none |
 //! | `GET /v1/log/snapshot` with `Prefer: respond-async` | the description of a verified snapshot; 202 until it is ready |
 //! | `GET /v1/log/snapshot/{lsn}/{file}` with `Range: bytes=N-` | 206: the rest of the file |
 //! | `GET /v1/log?after=POSITION[&http=ADDRESS][&resp=ADDRESS]` with `Upgrade` | 101, then `replication::record`; 409 if the histories differ, 410 if the log after the position was pruned |
-//! | `POST /v1/log/successor?http=ADDRESS&data_set=ID&term=N` | another node was promoted: this one takes no more writes |
 //!
 //! A node sends its log and its snapshots only to callers whose header `emberkeep-format` says that they read its format.
 
@@ -33,23 +30,27 @@ use crate::{
     http::{
         Shared,
         layers::caller::Caller,
-        message::{error::Result, json::json_reply, query::Query, reply},
+        message::{
+            error::Result,
+            json::{json_reply, json_text},
+            query::Query,
+            reply,
+        },
         server::guarded::take_over,
     },
     node::{
-        ConfigStore, Lsn, Node,
+        ConfigStore, Lsn,
         access::Pass,
+        authority::News,
         replication::Advertised,
         run_blocking,
         upgrade::{FORMAT_HEADER, FORMAT_MIN, too_new},
     },
     replication::{
-        failover::Notice,
         lease::{BackupProgress, Terms},
         limits::MAX_MEMORY_HEADER,
         record::PROTOCOL,
         source::{self, Reader},
-        sources, witness,
     },
 };
 
@@ -58,18 +59,22 @@ const PIECE_LEN: usize = 1 << 20;
 const LEASE_ID_LEN_MAX: usize = 128;
 
 pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Response> {
+    if let Some((caller, news)) = news_in(&request)? {
+        let (node, heard) = (app.node.clone(), news.clone());
+        if let Some(caller) = caller {
+            run_blocking(move || node.topology().hear_from(&caller, heard)).await?;
+        }
+        return Ok(json_text(
+            serde_json::to_string(&app.node.topology().answer(&news).await?).expect("news is JSON"),
+        ));
+    }
     app.node.log().refuse_if_removed()?;
     let distrusts_map = app.node.topology().distrusts_map();
     let (status, more) = match request.uri().query() {
         Some("backup=true") => {
             app.source.status_for_backup().await.map(|(status, more)| (status, Some(more)))?
         }
-        Some(query) => {
-            let (node, query, host) = (app.node.clone(), query.to_owned(), remote_host(&request));
-            run_blocking(move || Ok(note_caller(&node, &query, &host))).await??;
-            (app.source.status().await?, None)
-        }
-        None => (app.source.status().await?, None),
+        _ => (app.source.status().await?, None),
     };
     // A follower that reaches the position in this status trusts the map there.
     if distrusts_map && status.is_primary() {
@@ -86,31 +91,20 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
         #[serde(flatten)]
         more: B,
     }
-    let status = status.with_topology(&app.node, remote_host(&request));
     Ok(json_reply(serde_json::to_value(Fields { status, more }).expect("a status is JSON")))
 }
 
-/// Records a caller on the machine `host` that announces itself in the `query` of its request for the status. Writes a file.
-fn note_caller(node: &Node, query: &str, host: &str) -> Result<()> {
-    let (role, note): (_, fn(&Node, &Address)) = match query.split_once('=') {
-        Some(("candidate", _)) => ("candidate", sources::note_candidate),
-        Some(("replica", _)) => ("replica", sources::note_indirect_replica),
-        Some(("successor", _)) => {
-            witness::note_successor(node, notice(Some(query), "successor", host)?);
-            return Ok(());
-        }
-        _ => return Ok(()),
+/// The news in a request for the status, if it has any, and the address of a sender that names one.
+pub(crate) fn news_in(request: &Request) -> Result<Option<(Option<Address>, News)>> {
+    let Some(query) = request.uri().query().filter(|query| query.starts_with("news=")) else {
+        return Ok(None);
     };
-    let query = Query::parse(Some(query), &[role, "data_set", "run_id"])?;
-    let text = |name| query.text(name).map(Option::unwrap_or_default);
-    let caller = Address::named(text(role)?, host).map_err(Error::invalid)?;
-    if !node.log().is_member()
-        && text("run_id")? != node.run_id()
-        && sources::is_own_data_set(node, text("data_set")?)
-    {
-        note(node, &caller);
-    }
-    Ok(())
+    let query = Query::parse(Some(query), &["news", "from"])?;
+    let news: News = serde_json::from_slice(query.bytes("news").unwrap_or_default())
+        .map_err(|e| Error::invalid(format!("the parameter news is malformed: {e}")))?;
+    let from = query.text("from")?.filter(|from| !from.is_empty());
+    let caller = from.map(|from| Address::named(from, &remote_host(request))).transpose();
+    Ok(Some((caller.map_err(Error::invalid)?, news)))
 }
 
 pub(crate) async fn backup(State(app): Shared, request: Request) -> Result<Response> {
@@ -246,22 +240,6 @@ pub(crate) async fn log(State(app): Shared, mut request: Request) -> Result<Resp
             tracing::warn!("a replica cannot be served: {error}");
         }
     }))
-}
-
-pub(crate) async fn successor(State(app): Shared, request: Request) -> Result<Response> {
-    let Notice { successor, data_set, term } = notice(request.uri().query(), "http", &remote_host(&request))?;
-    let node = app.node.clone();
-    run_blocking(move || node.topology().succeeded_by(successor, &data_set, term)).await?;
-    Ok(reply(StatusCode::NO_CONTENT, Body::empty()))
-}
-
-/// Parses the query of a promoted node on the machine `host`, which has its address in the parameter `name`.
-pub(crate) fn notice(query: Option<&str>, name: &'static str, host: &str) -> Result<Notice> {
-    let query = Query::parse(query, &[name, "data_set", "term"])?;
-    let successor = Address::named(query.text(name)?.unwrap_or_default(), host).map_err(Error::invalid)?;
-    let term = query.text("term")?.and_then(|term| term.parse().ok());
-    let term = term.ok_or_else(|| Error::invalid("term must be a number"))?;
-    Ok(Notice { successor, data_set: query.text("data_set")?.unwrap_or_default().to_owned(), term })
 }
 
 /// The newest format that the caller reads.

@@ -24,11 +24,12 @@ use crate::{
             envelope::{self, Edge},
             layer, observe,
         },
-        message::error::Failure,
+        message::{error::Failure, json::json_text},
         peer::{links, log},
         router, ui,
     },
     net::{listeners::Listeners, peers::Verdict, port::Port, tls::Tls},
+    node::authority::Answer,
     service::call::Kind,
     settings::HttpSettings,
 };
@@ -75,12 +76,17 @@ fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request)
         if endpoint.policy.kind == Kind::Peer {
             // Nodes prove the peer key to each other before they form a replica set. A node without it would become a member that
             // cannot reach the others.
-            check_peer(edge, request, &mut response);
+            add_verdict(edge.peers.judge_request(request, Caller::of(request).address), &mut response);
             // A node that has passed the check may want to form a replica set with this one.
             if response.status().is_success() {
                 links::note_caller(&loading.greeting, request.uri(), &log::remote_host(request)).ok();
             }
         }
+        return response;
+    }
+    if request.uri().path() == "/v1/log/status"
+        && let Some(response) = exchange_news(edge, loading, request)
+    {
         return response;
     }
     // An EventSource of another origin asks first before it sends its last id.
@@ -94,25 +100,31 @@ fn answer(edge: &Edge, loading: &Loading, endpoint: Endpoint, request: &Request)
         return response;
     }
     let what = format!("this node does not serve its data yet: {}", loading.progress());
-    let mut response = Failure(Error::new(Code::Recovering, what)).into_response();
-    if request.uri().path() == "/v1/log/status"
-        && let Ok(notice) = log::notice(request.uri().query(), "successor", &log::remote_host(request))
-        && check_peer(edge, request, &mut response)
-    {
-        loading.search.receive(notice);
-    }
-    response
+    Failure(Error::new(Code::Recovering, what)).into_response()
 }
 
-/// Returns whether the caller is a peer. Adds this node's proof to `response`, or replaces it with a challenge.
-fn check_peer(edge: &Edge, request: &Request, response: &mut Response) -> bool {
+/// Exchanges news with a peer, so that neither misses a forced command while this node loads its data.
+fn exchange_news(edge: &Edge, loading: &Loading, request: &Request) -> Option<Response> {
+    let (caller, news) = log::news_in(request).ok()??;
+    let own = loading.news.lock().clone().filter(|own| own.concerns(&news));
     let verdict = edge.peers.judge_request(request, Caller::of(request).address);
-    let is_peer = matches!(verdict, Verdict::Proven(_) | Verdict::Local);
+    // Without a peer key the caller may lack an API key, and those are not loaded yet.
+    if let (Verdict::Proven(_), Some(caller)) = (&verdict, caller) {
+        loading.hear(news.told_by(&caller));
+    }
+    let news = own.filter(|_| matches!(verdict, Verdict::Proven(_) | Verdict::Local));
+    let mut response = json_text(serde_json::to_string(&Answer { news, map: None }).ok()?);
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    add_verdict(verdict, &mut response);
+    Some(response)
+}
+
+/// Adds this node's proof to `response`, or replaces it with a challenge.
+fn add_verdict(verdict: Verdict, response: &mut Response) {
     if matches!(verdict, Verdict::Challenged(_)) {
         *response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::UNAUTHORIZED;
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response.headers_mut().extend(verdict.into_header());
-    is_peer
 }

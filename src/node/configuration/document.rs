@@ -10,7 +10,7 @@ use emberkeep_storage::{
     AckBarrier, Level, Lsn,
     internal::{Config, Share, limits::CONFIG_LEN_MAX},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{
     ConfigStore,
@@ -21,6 +21,7 @@ use super::{
     users::{Users, json_len},
 };
 use crate::{
+    authority::{Authority, Stage},
     error::{Code, Error, Result},
     placement::{FIRST, Placement, ServedSince, Slots, autoscale::Scaling, zone_policy::ZonePolicy},
     sync::MutexGuard,
@@ -32,8 +33,8 @@ const FORMAT_FUNCTIONS: u16 = 2;
 const FORMAT_ZONES: u16 = 3;
 /// The format version that added joins, revocations, key rules and takeovers.
 const FORMAT_OPERATIONS: u16 = 4;
-/// The format version that stores `--max-items`.
-const FORMAT_ITEMS: u16 = 5;
+/// The format version that stores `--max-items` and incarnations.
+const FORMAT_INCARNATIONS: u16 = 5;
 /// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
 const GROWN_LEN_MAX: usize = CONFIG_LEN_MAX - (8 << 10);
 
@@ -55,7 +56,7 @@ pub(in crate::node) struct Document {
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub term_base: u64,
-    /// The set began from a copy, was refused as one, or has missed a move. A fenced set serves no key until the cluster confirms its map.
+    /// The set serves no key until the cluster confirms its map: it began from a copy, was refused as one, or waits for a grant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
     /// The limits, the eviction policy, and the notifications of a replica set.
@@ -79,16 +80,19 @@ pub(in crate::node) struct Document {
     pub joins: Joins,
     #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
     pub key_rules: KeyRules,
-    #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
-    pub takeovers: Takeovers,
-    /// This set takes over, and the cluster has not accepted it yet.
+    #[serde(default, skip_serializing_if = "has_seen_no_force")]
+    pub authority: Authority,
+    /// Release 0.3.0 has recorded its takeovers here.
+    #[serde(default, skip_serializing, rename = "takeovers")]
+    _takeovers: IgnoredAny,
+    /// The cluster has not accepted a takeover that this set began under release 0.3.0. It counts as refused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_over: bool,
 }
 
-/// For each set of a cluster, by its number, the last takeover or move to new addresses: the epoch, and the short id of the
-/// primary's run.
-pub(crate) type Takeovers = BTreeMap<u16, (u64, u64)>;
+fn has_seen_no_force(authority: &Authority) -> bool {
+    *authority == Authority::default()
+}
 
 /// An import that repeats the writes of another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,13 +148,33 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// Why a fenced set refuses a request.
-pub(in crate::node) const FENCED: &str = "this replica set is a copy, may have been replaced or has missed a move of slots, and serves no \
-                                 key until the cluster confirms its map: stop the original of a copy, start the other sets, and remove \
-                                 lost ones with `cluster forget`; the first set needs one of its old addresses, or `--join` on the others";
+/// Why a fenced set with an incarnation in this stage serves no key.
+pub(in crate::node) fn why_fenced(stage: Stage) -> &'static str {
+    match stage {
+        Stage::Serving => {
+            "this replica set is a copy or may have been removed, and serves no key until the cluster confirms its map: stop the \
+             original of a copy, start the other sets, and remove lost ones with `cluster forget`"
+        }
+        Stage::Asking => {
+            "this node replaces its set, and serves no key until the cluster has granted that: start the other sets, or restart \
+             this node with --join and an address of the first set"
+        }
+        Stage::Announcing => {
+            "this node replaces the first set, and serves no key until all other sets have stored that: start them, or remove \
+             lost ones with `cluster forget`"
+        }
+        Stage::Refused => {
+            "the cluster has refused to replace this set by this node, which serves no key: to insist, stop the other nodes of \
+             the set, and repeat `promote --force` or `cluster recover`"
+        }
+    }
+}
+
+const FENCED: &str = "this replica set serves no key until the cluster confirms its map, because it is a copy or was replaced, or \
+                      waits to replace another: see /health";
 
 /// # Errors
-/// `Moving`. Clients retry that, which suits the short overlap during a promotion.
+/// `Moving`. Clients retry that, which suits the short wait during a promotion.
 pub(in crate::node) fn refuse_if_fenced(is_fenced: bool) -> Result<()> {
     if is_fenced { Err(Error::new(Code::Moving, FENCED)) } else { Ok(()) }
 }
@@ -176,12 +200,11 @@ impl Document {
     }
 
     fn format_needed(&self) -> u16 {
-        if self.settings.max_items.is_some() {
-            FORMAT_ITEMS
+        if self.settings.max_items.is_some() || !has_seen_no_force(&self.authority) {
+            FORMAT_INCARNATIONS
         } else if !self.joins.is_empty()
             || !self.users.revoked.is_empty()
             || !self.key_rules.is_empty()
-            || !self.takeovers.is_empty()
             || self.takes_over
         {
             FORMAT_OPERATIONS
@@ -360,7 +383,12 @@ impl ConfigStore {
         let before = self.storage.engine.config().bytes;
         let mut document = Document::parse(&before)?;
         let outcome = change(&mut document)?;
-        if self.format_version() < FORMAT_ITEMS {
+        if self.format_version() < FORMAT_INCARNATIONS && !has_seen_no_force(&document.authority) {
+            // The forced command has checked the nodes that answer. Followers raise their version when this frame arrives.
+            self.storage.engine.upgrade_format_to(FORMAT_INCARNATIONS).map_err(Error::from_engine)?;
+            tracing::warn!("a forced command has raised the data to format version {FORMAT_INCARNATIONS}");
+        }
+        if self.format_version() < FORMAT_INCARNATIONS {
             document.settings.max_items = None;
         }
         document.format = document.format_needed().into();
@@ -433,16 +461,26 @@ mod tests {
     }
 
     #[test]
-    fn takeovers_keep_their_bytes_and_need_format_4() {
-        for field in [r#""takeovers":{"2":[7,99]}"#, r#""takes_over":true"#] {
-            let stored = format!(r#"{{"format":4,"is_protected":false,"keys":[],{field}}}"#);
-            let document = Document::parse(stored.as_bytes()).unwrap();
-            assert_eq!((serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 4));
-        }
+    fn the_takeovers_of_format_4_are_read_and_an_unaccepted_one_stays() {
+        let with = |fields: &str| {
+            format!(r#"{{"format":4,"is_protected":false,"keys":[],{fields}"takes_over":true}}"#)
+        };
+        let document = Document::parse(with(r#""takeovers":{"2":[7,99]},"#).as_bytes()).unwrap();
+        assert_eq!((serde_json::to_string(&document).unwrap(), document.format_needed()), (with(""), 4));
     }
 
     #[test]
-    fn only_a_limit_of_items_needs_format_5() {
+    fn incarnations_keep_their_bytes_and_need_format_5() {
+        let stored = concat!(
+            r#"{"format":5,"is_protected":false,"keys":[],"authority":{"own":{"number":9,"id":1},"stage":"asking","#,
+            r#""obeys":{"number":0,"id":0},"grants":{"2":{"granted":{"number":7,"id":2},"decided":{"number":8,"id":3}}}}}"#,
+        );
+        let document = Document::parse(stored.as_bytes()).unwrap();
+        assert_eq!((&*serde_json::to_string(&document).unwrap(), document.format_needed()), (stored, 5));
+    }
+
+    #[test]
+    fn a_limit_of_items_needs_format_5() {
         let settings = r#""max_bytes":null,"eviction":{"value":"noeviction","flag":""},"notifications":null"#;
         for (format, items, needed) in
             [("", "", 0), (r#""format":5,"#, r#","max_items":{"value":9,"flag":9}"#, 5)]

@@ -75,19 +75,6 @@ pub(crate) enum HandOver {
     NoAnswer,
 }
 
-/// The answer to [`Order::TakeOver`].
-#[derive(Clone, Debug)]
-pub(crate) enum TakeOverAnswer {
-    /// The followed node's answer to the request for a handover.
-    Primary(HandOver),
-    /// This member of the followed replica set answers.
-    Member(Address),
-    /// The server at this address, which the replica does not follow, takes writes for the same data.
-    OtherPrimary(Address),
-    /// Another node may take writes, for this reason.
-    Unsure(String),
-}
-
 /// The order for the thread that follows a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -97,15 +84,13 @@ pub(crate) enum Order {
     Follow(Address),
     /// Ask this primary to hand over.
     TakeOver(Address),
-    /// This node was promoted: inform its old primary, if there is one.
-    Lead(Option<Address>),
 }
 
 impl Replication {
     /// Gives the thread that follows a primary a new order.
     pub(crate) fn order(&self, order: Order) {
         let upstream = match &order {
-            Order::Idle | Order::Lead(_) => None,
+            Order::Idle => None,
             // This node continues to follow until the hand-over.
             Order::TakeOver(_) => return drop(self.order.send_replace(order)),
             // After a refused promotion: the known state of the primary is still valid.
@@ -131,8 +116,7 @@ impl Replication {
     ///
     /// There is no deadline: a primary that hands over takes no more writes, and frames that it has not sent yet would be lost.
     /// The thread that follows it notices a silent primary within seconds.
-    pub(in crate::node) async fn take_over(&self, primary: Address, is_forced: bool) -> TakeOverAnswer {
-        self.is_forced.store(is_forced, Ordering::SeqCst);
+    pub(in crate::node) async fn take_over(&self, primary: Address) -> HandOver {
         let mut released = self.released.subscribe();
         self.released.send_replace(None);
         self.order(Order::TakeOver(primary));
@@ -140,17 +124,12 @@ impl Replication {
             .wait_for(Option::is_some)
             .await
             .ok()
-            .and_then(|released| released.clone())
-            .unwrap_or(TakeOverAnswer::Primary(HandOver::NoAnswer))
-    }
-
-    /// Whether the operator has overruled [`TakeOverAnswer::Unsure`] for the running promotion.
-    pub(crate) fn is_forced(&self) -> bool {
-        self.is_forced.load(Ordering::SeqCst)
+            .and_then(|released| *released)
+            .unwrap_or(HandOver::NoAnswer)
     }
 
     /// Records the answer to [`Order::TakeOver`].
-    pub(crate) fn released(&self, answer: TakeOverAnswer) {
+    pub(crate) fn released(&self, answer: HandOver) {
         // The first answer counts.
         self.released.send_if_modified(|released| {
             let is_first = released.is_none();
@@ -212,30 +191,10 @@ impl Replication {
 }
 
 impl ReplicatedLog {
-    /// Why another server takes writes beside this node or its replica set, if one does.
-    pub(in crate::node) fn rival(&self) -> Option<String> {
-        self.replication
-            .rival
-            .get(self.storage.monotonic())
-            .filter(|_| self.role() == Role::Primary || self.is_member())
-    }
-
-    /// Why this promoted node cannot inform a server that runs at the address of its old primary.
-    pub(in crate::node) fn rejection(&self) -> Option<String> {
-        self.replication.rejection.get(self.storage.monotonic()).filter(|_| self.role() == Role::Primary)
-    }
-
-    /// The health check of a replica: whether it follows its primary. Also warns a primary that is not the only one.
+    /// The health check of a replica: whether it follows its primary.
     pub(in crate::node) fn following(&self) -> Option<Check> {
         if self.was_removed() {
             return Some(("primary", Status::Warn, REMOVED.to_owned()));
-        }
-        if let Some(why) = self.rival() {
-            let what = format!("another server takes writes for the same data: {why}");
-            return Some(("primary", Status::Warn, what));
-        }
-        if let Some(why) = self.rejection() {
-            return Some(("primary", Status::Warn, format!("the old primary may still take writes: {why}")));
         }
         let Some(upstream) = self.upstream() else {
             let has_none = self.is_member() && self.role() == Role::Replica;

@@ -23,6 +23,7 @@ use crate::{
             set_state::{Guarantee, MemberState, Memory, SetState},
             sizing::Sizing,
         },
+        role::origin::REPLACED,
     },
     placement::FIRST,
 };
@@ -71,17 +72,6 @@ impl HealthMonitor {
                 .because(cause);
             state.refuse_writes(halted.next(format!("{kept} Check the disk, then restart the server.")));
         }
-        if let Some(why) = self.log.rival() {
-            let rival = Finding::new(Bad, "Writes will be lost: two servers take writes for the same data.");
-            state.findings.push(rival.because(why).next("Stop one of the two."));
-        }
-        if let Some(why) = self.log.rejection() {
-            let rejected =
-                Finding::new(Warn, "Writes may be lost: the old primary may still take writes.").because(why);
-            state.findings.push(
-                rejected.next("Stop it, or give both servers the same peer key and trusted certificates."),
-            );
-        }
         if let Some(why) = self.stuck_thread() {
             let stuck = Finding::new(Bad, "Requests hang: a thread of this server is stuck.").because(why);
             let stuck =
@@ -117,10 +107,6 @@ impl HealthMonitor {
         if let Some((_, Status::Fail, why)) = self.topology.cluster_check() {
             state.reads = false;
             state.refuse_writes(Finding::new(Bad, "This replica set serves no key.").because(why));
-            // Before the advice to start the silent members, which must stay off.
-            if self.topology.may_be_replaced() {
-                state.findings.rotate_right(1);
-            }
         } else if let Some(why) = self.topology.conflict() {
             // The other sets relay this finding, so the set that may be replaced shows it too.
             let copies =
@@ -128,6 +114,11 @@ impl HealthMonitor {
             state
                 .findings
                 .push(copies.because(why).next("Stop the outdated one before the other one fails."));
+        }
+        if let Some(successor) = self.topology.successor().filter(|_| self.log.is_member() && !state.writes) {
+            let replaced = Finding::new(Bad, "This replica set takes no more writes.").because(REPLACED);
+            // Before the advice to start the silent members, which must stay off.
+            state.findings.insert(0, replaced.next(format!("Stop its members, and use {successor}.")));
         }
         if self.import_mode.has_stopped_writes() {
             let stopped = Finding::new(Warn, "Writes are stopped for the way back to Redis.");
@@ -229,7 +220,8 @@ impl HealthMonitor {
                     Bad,
                     "Writes are refused: the replicas follow each other, and none is the primary.",
                 );
-                let next = "An interrupted handover leaves this state. Promote one of them:";
+                let next =
+                    "An interrupted handover leaves this state. Promote the node that was to take over:";
                 state.refuse_writes(ring.next(next).run("promote THIS-NODE"));
             }
             Some((Link::Following, _)) => {}
@@ -244,7 +236,7 @@ impl HealthMonitor {
             }
             Some((Link::Connecting(why), primary)) => {
                 let next = self.advice_without_primary();
-                state.refuse_writes(of_old_data(&primary, why).next(next).run("promote THIS-NODE"));
+                state.refuse_writes(of_old_data(&primary, why).next(next).run("promote --force THIS-NODE"));
             }
         }
         state
@@ -252,9 +244,9 @@ impl HealthMonitor {
 
     /// The words before the command that promotes a read replica whose primary does not answer.
     fn advice_without_primary(&self) -> String {
-        if let Some(at) = self.topology.pending_successor().map(|successor| successor.at) {
+        if let Some(at) = self.topology.successor() {
             return format!(
-                "{at} has announced its promotion. If it takes writes, restart this replica with --replica-of {at}. Only if no \
+                "{at} has replaced the primary. If it takes writes, restart this replica with --replica-of {at}. Only if no \
                  server does, promote this replica:"
             );
         }

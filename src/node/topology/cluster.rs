@@ -19,19 +19,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Topology,
-    role::{
-        Claim,
-        origin::{REPLACED, SUPERSEDED, is_replaced},
-    },
-    takeover::Takeovers,
+    role::origin::{SUPERSEDED, is_replaced},
     throttle::Throttle,
 };
 use crate::{
+    authority::{Decision, Event, Grant, Grants, Incarnation, MapVersion, Witness, grant_of},
     error::{Code, Error, Result},
     name,
     node::{
         configuration::{
-            document::{Document, FENCED, StoredKey, refuse_if_fenced},
+            document::{Document, StoredKey, refuse_if_fenced, why_fenced},
             key_rules::KeyRules,
             users::Users,
         },
@@ -84,12 +81,6 @@ pub(crate) struct ClusterState {
     detached: OnceLock<Detached>,
     /// When the map last refused to replace a set that still answers, and the message.
     conflict: RwLock<Option<(Duration, String)>>,
-    /// The first and the latest time of an unbroken series of reports, as in `Topology::note_report`.
-    pub(super) reports: RwLock<Option<(Duration, Duration)>>,
-    /// See `Topology::doubt_map`.
-    pub(super) has_doubt: AtomicBool,
-    /// See `Topology::begin_takeover`. Beside the claim stands the epoch of the map that this node had then.
-    pub(super) claim: RwLock<Option<(Claim, u64)>>,
     /// When and why sets were too small for their share: this one under `None`, and on the first set the others.
     shortages: RwLock<BTreeMap<Option<u16>, (Duration, String)>>,
 }
@@ -129,13 +120,13 @@ pub(crate) struct ClusterMetadata {
     pub(crate) users: Users,
     #[serde(default, skip_serializing_if = "KeyRules::is_empty")]
     pub(crate) key_rules: KeyRules,
-    #[serde(default, skip_serializing_if = "Takeovers::is_empty")]
-    pub(crate) takeovers: Takeovers,
+    #[serde(default, skip_serializing_if = "Grants::is_empty")]
+    pub(crate) grants: Grants,
 }
 
 impl ClusterMetadata {
     pub(super) fn of(
-        Document { placement, keys, is_protected, zones, scaling, users, key_rules, takeovers, .. }: Document,
+        Document { placement, keys, is_protected, zones, scaling, users, key_rules, authority, .. }: Document,
     ) -> Option<ClusterMetadata> {
         placement.map(|placement| ClusterMetadata {
             map: placement.map,
@@ -145,8 +136,23 @@ impl ClusterMetadata {
             scaling,
             users,
             key_rules,
-            takeovers,
+            grants: authority.grants,
         })
+    }
+
+    pub(crate) fn version(&self) -> MapVersion {
+        MapVersion::of(&self.grants, self.map.epoch)
+    }
+
+    /// The incarnation that may serve a set. `None` if the map lacks the set.
+    pub(crate) fn granted(&self, set: u16) -> Option<Incarnation> {
+        self.map.sets.contains_key(&set).then(|| grant_of(&self.grants, set).granted)
+    }
+
+    /// Gives a document all but the map and the grants.
+    fn share(self, document: &mut Document) {
+        self.share_keys(document);
+        (document.zones.policy, document.scaling) = (self.zones, self.scaling);
     }
 
     /// Gives a document the API keys, the users and the key rules of the cluster.
@@ -167,19 +173,28 @@ impl Topology {
             return known.1.clone();
         }
         drop(known);
+        // Locked first, so that no reader stores a fence from before the last news.
+        let mut known = self.cluster.placement.write();
         let config = self.storage.engine.config();
         // `access` reports a configuration that cannot be read.
-        let Document { placement, is_fenced, .. } = Document::parse(&config.bytes).unwrap_or_default();
+        let Document { placement, is_fenced, authority, takes_over, .. } =
+            Document::parse(&config.bytes).unwrap_or_default();
+        let lacks_incarnation = self.heard().max(*self.forced.lock()) > authority.own;
+        let is_fenced = placement.is_some() && (is_fenced || takes_over || lacks_incarnation);
         let placement = match self.cluster.detached.get() {
             Some(detached) => placement.map(|placement| placement.detached(detached.at.clone())),
             None => placement,
         };
         let is_awaited = self.cluster.is_awaited.load(Ordering::Relaxed);
         let placement = placement.or_else(|| is_awaited.then(Placement::awaited)).map(Arc::new);
-        let mut known = self.cluster.placement.write();
         self.cluster.is_fenced.store(is_fenced && !self.is_detached(), Ordering::Relaxed);
         *known = (config.lsn, placement.clone());
         placement
+    }
+
+    /// Call this when the placement or the fence has changed without the configuration.
+    pub(super) fn reread_placement(&self) {
+        *self.cluster.placement.write() = (Lsn(u64::MAX), None);
     }
 
     /// The [`placement`](Self::placement), unless the set still waits to join its cluster.
@@ -199,7 +214,7 @@ impl Topology {
     /// Serves no key until the set is in a cluster.
     pub(crate) fn await_cluster(&self) {
         self.cluster.is_awaited.store(true, Ordering::Relaxed);
-        *self.cluster.placement.write() = (Lsn(u64::MAX), None);
+        self.reread_placement();
     }
 
     /// Makes this node a detached copy, whose [`placement`](Self::placement) names no node but itself, `at`. Call this before
@@ -220,7 +235,7 @@ impl Topology {
         );
         tracing::warn!("{notice}, dir={}", self.storage.data_dir().display());
         self.cluster.detached.get_or_init(|| Detached { notice, at });
-        *self.cluster.placement.write() = (Lsn(u64::MAX), None);
+        self.reread_placement();
     }
 
     /// Whether this node is a copy that stays away from other nodes.
@@ -246,6 +261,7 @@ impl Topology {
     /// The errors of a write.
     pub(crate) fn set_fenced(&self, is_fenced: bool) -> Result<AckBarrier> {
         let ((), barrier) = self.config.change_document(|document| {
+            let is_fenced = is_fenced || !document.state().may_serve();
             let is_lifted = std::mem::replace(&mut document.is_fenced, is_fenced) && !is_fenced;
             // Publishes what changed behind the fence, such as `is_protected`.
             if let Some(placement) = document.placement.as_mut().filter(|placement| placement.own == FIRST) {
@@ -457,11 +473,11 @@ impl Topology {
                 Status::Fail,
                 "not in a cluster yet, so it serves no key: the log says why".to_owned(),
             )
-        } else if self.may_be_replaced() {
-            let what = "unless this member catches up with its set, stop it";
-            ("cluster", Status::Fail, format!("it serves no key, because {REPLACED}: {what}"))
+        } else if let Some(successor) = self.successor() {
+            ("cluster", Status::Fail, format!("it serves no key, because {successor} has replaced its set"))
         } else if self.is_fenced() {
-            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| FENCED.to_owned()))
+            let stage = self.authority().authority.stage;
+            ("cluster", Status::Fail, self.conflict().unwrap_or_else(|| why_fenced(stage).to_owned()))
         } else if !placement.map.sets.contains_key(&placement.own) {
             (
                 "cluster",
@@ -497,16 +513,22 @@ impl Topology {
         &self,
         change: impl FnOnce(&mut Option<Placement>) -> Result<T>,
     ) -> Result<(T, AckBarrier)> {
-        self.config.change_document(|document| {
-            // A stale map with a raised epoch could win over the current one.
-            refuse_if_fenced(document.is_fenced || self.distrusts_map())?;
-            let before = document.placement.clone();
-            let changed = change(&mut document.placement)?;
-            if let (Some(before), Some(after)) = (&before, &document.placement) {
-                document.scaling.follow(&before.map, &after.map);
-            }
-            Ok(changed)
-        })
+        self.config.change_document(|document| self.change_placement_in(document, change))
+    }
+
+    fn change_placement_in<T>(
+        &self,
+        document: &mut Document,
+        change: impl FnOnce(&mut Option<Placement>) -> Result<T>,
+    ) -> Result<T> {
+        // A stale map with a raised epoch could win over the current one.
+        refuse_if_fenced(document.is_fenced || self.is_refused())?;
+        let before = document.placement.clone();
+        let changed = change(&mut document.placement)?;
+        if let (Some(before), Some(after)) = (&before, &document.placement) {
+            document.scaling.follow(&before.map, &after.map);
+        }
+        Ok(changed)
     }
 
     /// The decisions that the first set sends to the others, once they are committed. `None`: there is no cluster.
@@ -514,47 +536,82 @@ impl Topology {
     /// # Errors
     /// The errors of a read; `Unsupported`.
     pub(crate) async fn common(&self) -> Result<Option<ClusterMetadata>> {
-        let config = self.storage.engine.committed_config().await.map_err(Error::from_engine)?;
-        Ok(ClusterMetadata::of(Document::parse(&config.bytes)?))
+        Ok(ClusterMetadata::of(self.committed_document().await?))
     }
 
-    /// Adopts the decisions of the first set, if they are newer. `own`: the number of this set, if it has just joined.
+    /// Adopts the decisions of the first set, as far as the rules allow. `joined`: the number of this set, if it has just joined.
     ///
     /// # Errors
     /// The errors of a write.
-    pub(crate) fn learn(&self, common: ClusterMetadata, own: Option<u16>) -> Result<AckBarrier> {
-        let ((), barrier) = self.config.change_document(|document| {
-            let is_new = match (&mut document.placement, own) {
-                (Some(placement), _) => {
-                    // A drained set joins again under a new number.
-                    placement.own = own.unwrap_or(placement.own);
-                    let (before, is_new) = (placement.owned(), placement.learn(common.map.clone()));
-                    let mut gained = placement.owned();
-                    gained.remove(&before);
-                    if document.is_fenced && !gained.is_empty() {
-                        let what = "this set has missed a move of slots to it, so their keys may be missing";
-                        tracing::warn!(
-                            "{what}: a backup of the whole cluster has the older ones, slots={gained}"
-                        );
-                    }
-                    is_new
-                }
-                (None, Some(own)) => {
-                    // The set has no keys yet. With higher limits than the cluster, it would take some that cannot move.
-                    document.key_rules = Default::default();
-                    document.placement = Some(Placement { own, map: common.map.clone(), frozen: [].into() });
-                    true
-                }
-                (None, None) => false,
-            };
-            if is_new {
-                common.share_keys(document);
-                document.takeovers = common.takeovers;
-                (document.zones.policy, document.scaling) = (common.zones, common.scaling);
+    pub(crate) fn learn(
+        &self,
+        common: ClusterMetadata,
+        joined: Option<u16>,
+    ) -> Result<(Decision, AckBarrier)> {
+        self.config.change_document(|document| {
+            if let (None, Some(own)) = (&document.placement, joined) {
+                // The set has no keys yet. With higher limits than the cluster, it would take some that cannot move.
+                document.key_rules = Default::default();
+                let map = Map { epoch: 0, ..common.map.clone() };
+                document.placement = Some(Placement { own, map, frozen: [].into() });
             }
-            Ok(())
-        })?;
-        Ok(barrier)
+            let Some(placement) = document.placement.as_mut().filter(|own| own.accepts(&common.map)) else {
+                return Ok(Decision::Ignore);
+            };
+            // A drained set joins again under a new number.
+            placement.own = joined.unwrap_or(placement.own);
+            let event = Event::Map { version: common.version(), granted: common.granted(placement.own) };
+            let was_fenced = document.is_fenced;
+            let decision = self.apply(document, event);
+            if decision == Decision::Accept {
+                document.authority.grants.clone_from(&common.grants);
+                adopt(document, common, was_fenced);
+            }
+            Ok(decision)
+        })
+    }
+
+    /// Lets a new first set serve with the `newest` map, if the `sets` in it have stored its incarnation. `change` adapts that map.
+    ///
+    /// # Errors
+    /// The errors of a write.
+    pub(crate) fn succeed_first(
+        &self,
+        mut newest: ClusterMetadata,
+        sets: &[(u16, Option<Witness>)],
+        change: impl FnOnce(&mut Map, &Grants),
+    ) -> Result<(Decision, AckBarrier)> {
+        self.config.change_document(|document| {
+            let decision = self.apply(document, Event::Collected { grants: &newest.grants, sets });
+            if decision == Decision::Accept {
+                let before = newest.map.clone();
+                change(&mut newest.map, &document.authority.grants);
+                newest.scaling.follow(&before, &newest.map);
+                adopt(document, newest, true);
+            }
+            Ok(decision)
+        })
+    }
+
+    /// Lists a set that joins, with the incarnation that it brings along. `change` adds it to the map, and returns its number.
+    ///
+    /// # Errors
+    /// As [`change_placement`](Self::change_placement).
+    pub(crate) fn admit(
+        &self,
+        incarnation: Incarnation,
+        change: impl FnOnce(&mut Option<Placement>) -> Result<u16>,
+    ) -> Result<(u16, AckBarrier)> {
+        self.config.change_document(|document| {
+            let last = document.placement.as_ref().map_or(FIRST, |placement| placement.map.last_number);
+            let number = self.change_placement_in(document, change)?;
+            let authority = &mut document.authority;
+            let new = [(FIRST, authority.own), (number, incarnation)].into_iter().filter(|_| number > last);
+            for (set, granted) in new.filter(|(_, granted)| *granted != Incarnation::default()) {
+                authority.grants.insert(set, Grant { granted, decided: granted });
+            }
+            Ok(number)
+        })
     }
 
     /// The minimum that a replica set adds to its vote terms to get the terms of LSNs.
@@ -583,4 +640,18 @@ impl Topology {
         };
         Error::new(Code::ReadOnly, what)
     }
+}
+
+/// Replaces the map of a document. `was_fenced`: the set began from a directory that may have missed moves.
+fn adopt(document: &mut Document, common: ClusterMetadata, was_fenced: bool) {
+    let Some(placement) = document.placement.as_mut() else { return };
+    let before = placement.owned();
+    placement.adopt(common.map.clone());
+    let mut gained = placement.owned();
+    gained.remove(&before);
+    if was_fenced && !gained.is_empty() {
+        let what = "this set has missed a move of slots to it, so their keys may be missing";
+        tracing::warn!("{what}: a backup of the whole cluster has the older ones, slots={gained}");
+    }
+    common.share(document);
 }

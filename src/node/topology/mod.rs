@@ -1,25 +1,26 @@
 //! The place of this node among others: its role, its replica set and its cluster.
 
+pub(crate) mod authority;
 pub(crate) mod cluster;
 pub(crate) mod greeting;
 pub(crate) mod recovery;
 pub(crate) mod role;
 mod sizing;
 mod survey;
-pub(crate) mod takeover;
 mod throttle;
 pub(crate) mod zone_state;
 
 use std::{
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use self::{
-    cluster::ClusterState, greeting::Greeting, role::sources::StoredSources, throttle::Throttle,
+    authority::Referee, cluster::ClusterState, greeting::Greeting, role::known::Known, throttle::Throttle,
     zone_state::Zones,
 };
 use crate::{
+    authority::Incarnation,
     node::{
         configuration::ConfigStore,
         replication::ReplicatedLog,
@@ -41,18 +42,16 @@ pub(crate) struct Topology {
     pub survey: Survey,
     /// The last report of this set's primary, and when it was made or received.
     sizing: Mutex<Option<(Duration, Sizing)>>,
-    /// The sources of this read replica and the announced successor, as stored or as last named.
-    sources: Mutex<StoredSources>,
+    known: Mutex<Known>,
+    /// As [`Decision::forced`](role::Decision::forced).
+    forced: Mutex<Incarnation>,
+    referee: OnceLock<Weak<dyn Referee>>,
     /// Held during a promotion or a handover.
     promotion: tokio::sync::Mutex<()>,
-    /// Makes a handover wait for another one, whereas a promotion refuses it.
+    /// Held while this node gives up its role, or stores news.
     handing_over: Mutex<()>,
     /// Held while the file `ROLE` is changed.
     deciding: Mutex<()>,
-    /// A replica was added to that file since the startup.
-    has_added_replica: AtomicBool,
-    /// The last run of this node when it stepped down for a successor.
-    replaced_run: Mutex<Option<String>>,
 }
 
 impl Topology {
@@ -67,12 +66,12 @@ impl Topology {
             greeting: Default::default(),
             survey: Default::default(),
             sizing: Default::default(),
-            sources: Mutex::new(StoredSources::load(&*config.storage.vfs, config.storage.data_dir())),
+            forced: Default::default(),
+            referee: Default::default(),
+            known: Mutex::new(Known::load(&*config.storage.vfs, config.storage.data_dir())),
             promotion: Default::default(),
             handing_over: Default::default(),
             deciding: Default::default(),
-            has_added_replica: Default::default(),
-            replaced_run: Default::default(),
         })
     }
 

@@ -21,9 +21,10 @@ pub(super) use self::proposal::Proposed;
 pub(crate) use self::{plan::RecoveryPlan, proposal::Proposal, tail::Tail};
 use super::{Topology, cluster::ClusterMetadata, role::Member};
 use crate::{
+    authority::{Authority, Incarnation, Stage, grant_of},
     error::Result,
     node::configuration::document::{Document, StoredZones},
-    placement::{Placement, Slots, zone_policy::ZonePolicy},
+    placement::{FIRST, Placement, Slots, zone_policy::ZonePolicy},
 };
 
 /// A step that the coordinator of a recovery asks a member to take.
@@ -74,6 +75,7 @@ pub(crate) struct Survivor {
     pub common: Option<ClusterMetadata>,
     /// The epoch of the map before the tail.
     pub committed_epoch: Option<u64>,
+    pub incarnation: Incarnation,
     /// The slots that this member's last recovery gave its set, and that it has not copied yet.
     pub lacking: Slots,
     /// The nodes of this member's last recovery, which the map may not list.
@@ -133,12 +135,25 @@ impl Topology {
                 logged.for_each(|set| lacking.remove(&set.slots));
             }
             let common = plan.cluster.clone().map(|(_, common)| common);
-            return Ok(Survivor { policy: plan.policy.clone(), common, lacking, ..Survivor::default() });
+            let incarnation = committed.authority.own;
+            return Ok(Survivor {
+                policy: plan.policy.clone(),
+                common,
+                lacking,
+                incarnation,
+                ..Survivor::default()
+            });
         }
         let committed_epoch = committed.placement.as_ref().map(|placement| placement.map.epoch);
         let document = tail.config.as_deref().map_or(Ok(committed), Document::parse)?;
-        let policy = document.zones.policy.clone();
-        Ok(Survivor { policy, common: ClusterMetadata::of(document), committed_epoch, ..Survivor::default() })
+        let (policy, incarnation) = (document.zones.policy.clone(), document.authority.own);
+        Ok(Survivor {
+            policy,
+            common: ClusterMetadata::of(document),
+            committed_epoch,
+            incarnation,
+            ..Survivor::default()
+        })
     }
 
     /// Runs step 3 of the recovery, if it is due on the member with this id. Later writes follow it in the log, so it need not
@@ -155,6 +170,9 @@ impl Topology {
                 document.placement =
                     Some(Placement { own: *own, map: common.map.clone(), frozen: [].into() });
                 (document.is_fenced, document.takes_over) = (false, false);
+                let [own, obeys] = [*own, FIRST].map(|set| grant_of(&common.grants, set).granted);
+                document.authority =
+                    Authority { own, stage: Stage::Serving, obeys, grants: common.grants.clone() };
                 common.share_keys(document);
                 document.scaling.clone_from(&common.scaling);
             }

@@ -1,60 +1,58 @@
 //! The role of this node, and how it changes.
 //!
-//! The file `ROLE` in the data directory stores the operator's decision, and the replicas of this node. So a replica that is
+//! The file `ROLE` in the data directory stores the operator's decision. So a replica that is
 //! started without a flag does not become a second primary, and a promoted node does not follow its old primary again.
 //!
 //! Two primaries are worse than none. So both nodes write the file before they change their role: first the old primary, before
 //! it stops taking writes, and then the replica, before it begins its term. After a crash in between, the next start completes
 //! the change.
 
+pub(crate) mod known;
 pub(crate) mod origin;
 mod promotion;
 pub(crate) mod restored;
-pub(crate) mod sources;
 
-use std::{
-    collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path, sync::atomic::Ordering,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io::Write as _, net::ToSocketAddrs, path::Path};
 
 use emberkeep_client::internal::Address;
+use emberkeep_storage::AckBarrier;
 use emberkeep_storage::internal::{
     Position, ROLE_FILE, Role,
     vfs::{OpenMode, Vfs, read_exact_at},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use self::sources::StoredSources;
+use self::known::Known;
+pub(crate) use self::promotion::Promotion;
+pub(crate) use self::promotion::member_answers;
 use super::Topology;
 use crate::{
+    authority::Incarnation,
     error::{Code, Error, Result},
     export::NewFile,
-    node::replication::{Link, Order, Upstream, show_id},
+    node::replication::{Order, show_id},
 };
 
 /// Why two nodes do not form a replica set.
 pub(crate) const TWO_ARE_NO_SET: &str = "a replica set needs at least three nodes: with two, the failure of one would stop the other; start the \
                                   second one with --replica-of the first";
 
-/// The maximum number of replicas that a primary asks after a restart.
-const REPLICAS_MAX: usize = 16;
 /// Maximum length of the file. A longer one is invalid.
-const FILE_LEN_MAX: u64 = 16 << 10;
+const FILE_LEN_MAX: u64 = 32 << 10;
 
-/// The operator's decision about the role of a data directory, and the replicas to ask after a restart.
+/// The operator's decision about the role of a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     /// The primary that this directory is a replica of.
     pub follows: Option<Address>,
     /// The former primary, if this directory was promoted.
     pub left: Option<Address>,
-    /// The old primary knows of the promotion, and takes no more writes. Or the map of the cluster tells it.
-    #[serde(default)]
-    pub left_knows: bool,
-    /// The nodes that have followed this one or its chain, the latest last. One of them may be promoted while this node is down.
-    /// Without stored sources, a read replica that is not part of a plain pair also lists one further node with its data.
-    #[serde(default)]
-    pub replicas: Vec<Address>,
+    /// The incarnation of the forced command that has made this directory a primary. Its log may not have it yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forced: Option<Incarnation>,
+    /// The run in which this node was the primary, if it has stopped for the node that it follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub yielded: Option<String>,
     /// Set if this directory is a member of a replica set, or will become one.
     #[serde(default)]
     pub membership: Option<Membership>,
@@ -97,24 +95,13 @@ pub struct Member {
     pub base: u64,
 }
 
-/// The result of a promotion.
-#[derive(Clone, Debug)]
-pub struct Promotion {
-    /// The last frame of the old primary that this node has.
-    pub position: Position,
-    /// The old primary has handed over: nothing is lost.
-    pub is_handed_over: bool,
-    /// Without a handover: how long ago this node was last up to date. `None`: not since the start.
-    pub behind: Option<Duration>,
-}
-
 impl Decision {
     /// Reads the file; the default if there is none.
     ///
     /// # Errors
     /// `Io`, or `Unsupported` if the file is not one of ours.
     pub fn load(vfs: &dyn Vfs, data_dir: &Path) -> Result<Decision> {
-        load(vfs, data_dir)
+        load(vfs, data_dir).map(Option::unwrap_or_default)
     }
 
     /// Replaces the file atomically. On `Ok` it survives a power failure.
@@ -122,7 +109,12 @@ impl Decision {
     /// # Errors
     /// `Io`.
     pub fn save(&self, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
-        save(self, &StoredSources::load(vfs, data_dir), vfs, data_dir)
+        self.save_with(&Known::load(vfs, data_dir), vfs, data_dir)
+    }
+
+    /// As [`save`](Self::save), and replaces the rest of the file too.
+    pub(crate) fn save_with(&self, known: &Known, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
+        save(self, known, vfs, data_dir)
     }
 
     /// The id and the address of this node in its replica set, once that is formed.
@@ -141,17 +133,6 @@ impl Decision {
         self.is_follower() || self.left.is_some()
     }
 
-    /// The old primary of this promoted node, unless it knows of the promotion.
-    pub(crate) fn uninformed_primary(&self) -> Option<&Address> {
-        self.left.as_ref().filter(|_| !self.left_knows)
-    }
-
-    /// The replicas that may have replaced this node. The [`uninformed_primary`](Self::uninformed_primary) cannot have.
-    pub(crate) fn possible_successors(&self) -> Vec<Address> {
-        let left = self.uninformed_primary();
-        self.replicas.iter().filter(|at| !left.is_some_and(|left| is_same(at, left))).cloned().collect()
-    }
-
     /// The primary to follow. `flag` is the address in `--replica-of`.
     pub fn primary(&self, flag: Option<&Address>) -> Option<Address> {
         match (flag, &self.left) {
@@ -167,8 +148,8 @@ impl Decision {
     }
 }
 
-/// Reads a part of the file; the default if there is none.
-fn load<T: Default + DeserializeOwned>(vfs: &dyn Vfs, data_dir: &Path) -> Result<T> {
+/// Reads a part of the file, if there is one.
+fn load<T: DeserializeOwned>(vfs: &dyn Vfs, data_dir: &Path) -> Result<Option<T>> {
     let path = data_dir.join(ROLE_FILE);
     let read = || {
         let file = vfs.open(&path, OpenMode::Read)?;
@@ -178,26 +159,26 @@ fn load<T: Default + DeserializeOwned>(vfs: &dyn Vfs, data_dir: &Path) -> Result
     match read() {
         // The engine reports errors of the directory itself.
         Err(e) if matches!(e.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) => {
-            Ok(T::default())
+            Ok(None)
         }
         Err(e) => Err(Error::new(Code::Io, format!("cannot read file={}: {e}", path.display()))),
-        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| {
+        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| {
             let what = "this file stores whether the directory is a replica, and it cannot be read; restore it from a backup, and do not delete it: the node would forget that it is a replica, or a member of a replica set";
             Error::new(Code::Unsupported, format!("{what}, file={}: {e}", path.display()))
         }),
     }
 }
 
-fn save(decision: &Decision, sources: &StoredSources, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
+fn save(decision: &Decision, known: &Known, vfs: &dyn Vfs, data_dir: &Path) -> Result<()> {
     #[derive(Serialize)]
     struct Both<'a> {
         #[serde(flatten)]
         decision: &'a Decision,
         #[serde(flatten)]
-        sources: &'a StoredSources,
+        known: &'a Known,
     }
     let save = || {
-        let text = serde_json::to_string(&Both { decision, sources })? + "\n";
+        let text = serde_json::to_string(&Both { decision, known })? + "\n";
         if text.len() as u64 > FILE_LEN_MAX {
             return Err(std::io::Error::other(format!("its addresses exceed {FILE_LEN_MAX} bytes")));
         }
@@ -222,16 +203,6 @@ pub(crate) fn is_same(a: &Address, b: &Address) -> bool {
         }
 }
 
-/// An operator's decision that this node replaces others, until the cluster accepts it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
-    /// The decision may be later than any map.
-    Firm,
-    /// The node was promoted to replace this one, and has no other mark of that. The promotion may be long ago, because release
-    /// 0.2.0 did not record an acceptance.
-    Against(Address),
-}
-
 impl Topology {
     /// Stores the primary in the file `ROLE`, and follows it from now on.
     pub(crate) fn follow(&self, primary: Address) -> Result<()> {
@@ -248,8 +219,13 @@ impl Topology {
             let what = "this node is a primary: to make it a replica, restart it with --replica-of";
             return Err(Error::invalid(format!("{what} {primary}")));
         }
-        self.keep_followed_as_source(&primary)?;
-        self.decide(Decision { follows: Some(primary.clone()), ..Decision::default() })?;
+        let before = self.decision()?;
+        let yielded = match &before.follows {
+            Some(followed) => before.yielded.filter(|_| is_same(followed, &primary)),
+            // A primary was restarted as a replica.
+            None => self.last_run().filter(|_| !self.known().replicas.is_empty()),
+        };
+        self.decide(Decision { follows: Some(primary.clone()), yielded, ..Decision::default() })?;
         self.log.replication.order(Order::Follow(primary));
         Ok(())
     }
@@ -291,49 +267,33 @@ impl Topology {
         Decision::load(&*self.storage.vfs, self.storage.data_dir())
     }
 
-    pub(super) fn decide(&self, decision: Decision) -> Result<()> {
+    fn decide(&self, decision: Decision) -> Result<()> {
         let _turn = self.deciding.lock();
-        let replicas = self.remembered_replicas()?;
-        Decision { replicas, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())
+        save(&decision, &self.known(), &*self.storage.vfs, self.storage.data_dir())?;
+        self.expect_incarnation(decision.forced);
+        Ok(())
     }
 
-    /// Records that a node follows this one. The replica is asked after a restart, because it may have been promoted meanwhile.
+    /// Begins an incarnation on this primary, for `cluster attach` or `cluster recover`. Other nodes know of `highest`.
     ///
     /// # Errors
-    /// `Io`.
-    pub(crate) fn remember_replica(&self, replica: &Address) -> Result<()> {
-        let _turn = self.deciding.lock();
-        let mut decision = self.decision()?;
-        // In a replica set the members elect the primary.
-        if self.log.is_member() || decision.replicas.last() == Some(replica) {
-            return Ok(());
-        }
-        decision.replicas.retain(|known| known != replica);
-        if decision.replicas.len() >= REPLICAS_MAX {
-            let connected: Vec<_> = self.log.replicas().into_iter().map(|replica| replica.at.http).collect();
-            let gone = decision.replicas.iter().position(|known| !connected.contains(known));
-            decision.replicas.remove(gone.unwrap_or(0));
-        }
-        decision.replicas.push(replica.clone());
-        self.has_added_replica.store(true, Ordering::Relaxed);
-        decision.save(&*self.storage.vfs, self.storage.data_dir())
+    /// `Io`; the errors of a write.
+    pub(crate) fn force(&self, highest: Incarnation) -> Result<AckBarrier> {
+        let listed = self.placement().map(|own| own.map.nodes(own.own).to_vec()).unwrap_or_default();
+        listed.iter().try_for_each(|old| self.remember_replica(&old.http))?;
+        self.decide(Decision { forced: Some(self.next_incarnation(highest)), ..self.decision()? })?;
+        self.resume_incarnation()
     }
 
-    /// Whether [`remember_replica`](Self::remember_replica) has added one since the startup.
-    pub(crate) fn has_added_replica(&self) -> bool {
-        self.has_added_replica.load(Ordering::Relaxed)
+    /// In a cluster, this node serves no key until its log has the incarnation of a forced command.
+    fn expect_incarnation(&self, forced: Option<Incarnation>) {
+        *self.forced.lock() = forced.unwrap_or_default();
+        self.reread_placement();
     }
 
-    /// As [`remember_replica`](Self::remember_replica), for a later node of a chain. That displaces no other replica.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub(crate) fn remember_indirect_replica(&self, replica: &Address) -> Result<()> {
-        let known = self.remembered_replicas()?;
-        if known.len() >= REPLICAS_MAX || known.contains(replica) {
-            return Ok(());
-        }
-        self.remember_replica(replica)
+    /// The id of the run that has written the last frame, as peers show it.
+    fn last_run(&self) -> Option<String> {
+        self.storage.engine.runs().last().map(|(id, _)| show_id(*id))
     }
 
     /// Stores the current addresses of the members that the file names.
@@ -353,52 +313,15 @@ impl Topology {
         if decision == before { Ok(()) } else { decision.save(&*self.storage.vfs, self.storage.data_dir()) }
     }
 
-    /// Whether an operator has promoted this node since its data were copied or restored. Reads a file.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub(crate) fn was_promoted(&self) -> Result<bool> {
-        Ok(self.decision()?.left.is_some())
-    }
-
-    /// Records that a server at the address of the old primary rejects this node. `/health` warns for a while.
-    pub(crate) fn note_rejection(&self, why: &str) {
-        self.log.replication.rejection.note(self.storage.monotonic(), why);
-    }
-
-    /// Records that another server takes writes for the same data. `/health` warns for a while.
-    pub(crate) fn note_rival(&self, why: &str) {
-        self.log.replication.rival.note(self.storage.monotonic(), why);
-    }
-
-    /// Call this after starting as a primary: the old primary may not know of the promotion yet, and may still take writes.
+    /// Call this after starting as a primary.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
-        let left = self.decision()?.uninformed_primary().cloned();
-        if let Some(claim) =
-            self.has_inherited_map().then_some(Claim::Firm).or(left.clone().map(Claim::Against))
-        {
-            self.begin_takeover(claim);
-        }
-        self.log.replication.order(Order::Lead(left));
+        self.expect_incarnation(self.decision()?.forced);
+        // The exchange of news repeats this.
+        self.resume_incarnation().map(|barrier| self.log.request(barrier)).ok();
         Ok(())
     }
 
-    /// Records that the old primary takes no more writes. The old primary is then not informed again after a restart: another
-    /// node may have its address by then.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub(crate) fn old_primary_knows(&self) -> Result<()> {
-        let _turn = self.deciding.lock();
-        let decision = self.decision()?;
-        // Otherwise this node has handed over its role meanwhile.
-        if decision.left.is_some() {
-            Decision { left_knows: true, ..decision }.save(&*self.storage.vfs, self.storage.data_dir())?;
-        }
-        Ok(())
-    }
-
-    /// Stops taking writes and follows `successor`.
+    /// Stops taking writes and follows `successor`, which continues the incarnation.
     pub(crate) fn hand_over(&self, successor: Address) -> Result<Position> {
         self.refuse_fixed_role()?;
         // Otherwise two replicas could both find this node to be the primary, and both would be promoted.
@@ -406,70 +329,39 @@ impl Topology {
         // Otherwise two nodes that follow each other would each hand over to the other.
         let _turn =
             self.promotion.try_lock().map_err(|_| Error::invalid("this node is being promoted too"))?;
+        if self.is_replaced() || *self.forced.lock() > self.authority().authority.own {
+            return Err(Error::invalid("the log of this node lacks the latest incarnation of its set"));
+        }
+        let yielded = self.last_run();
         if self.log.role() == Role::Replica {
-            let followed = self.log.upstream().map(|upstream| upstream.primary);
-            // If the two follow each other, this node may know its successor by a host name.
-            if !followed.is_some_and(|followed| is_same(&followed, &successor)) {
-                return Err(Error::invalid("this node is a replica of another node, so it cannot hand over"));
+            // Only the last writer can repeat its handover. It may know its successor by a host name.
+            let stored = self.decision()?;
+            if stored.yielded != yielded
+                || !stored.follows.is_some_and(|followed| is_same(&followed, &successor))
+            {
+                return Err(Error::invalid("this node is a replica, so it cannot hand over"));
             }
-            // Neither of the two takes writes, so this position is final.
             return self.storage.engine.position().wait().map_err(Error::from_engine);
         }
         tracing::warn!("this node takes no more writes, its successor is {successor}");
-        self.decide(Decision { follows: Some(successor.clone()), ..Decision::default() })?;
+        self.decide(Decision { follows: Some(successor.clone()), yielded, ..Decision::default() })?;
         let position = self.storage.engine.demote();
         if self.log.role() == Role::Replica {
             // Also after an error: this node takes no more writes, so it has to follow its successor.
-            self.log.replication.applied(self.storage.engine.stats().appended);
-            self.log.replication.order(Order::Follow(successor));
+            self.begin_to_follow(successor);
         }
         position.map_err(Error::from_engine)
     }
 
-    /// Another node was promoted in `term` of this data set.
-    pub(crate) fn succeeded_by(&self, successor: Address, data_set: &str, term: u64) -> Result<()> {
-        let own = self.storage.engine.data_set().map_err(Error::from_engine)?;
-        if show_id(own.id) != data_set {
-            return Err(Error::invalid(
-                "this node has other data than the one that calls itself its successor",
-            ));
-        }
-        if self.log.is_member() {
-            // A fenced member takes no writes, and gives its own reason.
-            if !self.is_refused() {
-                self.note_rival(&format!(
-                    "the read replica {successor} was promoted, stop it or this replica set"
-                ));
-            }
-            let what = "the replica set of this data still runs, and follows no promoted replica: stop the set or the replica";
-            return Err(Error::new(Code::Fork, what));
-        }
-        if self.log.role() == Role::Replica {
-            return match self.log.upstream() {
-                Some(Upstream { primary, follows: None, link: Link::Following, .. })
-                    if !is_same(&primary, &successor) =>
-                {
-                    Err(Error::new(
-                        Code::Fork,
-                        format!("this node follows {primary}, which takes writes too"),
-                    ))
-                }
-                _ => Ok(()),
-            };
-        }
-        if self.is_in_service() {
-            self.note_rival(&format!("the read replica {successor} was promoted, stop one of the two"));
-            let what = "this node still serves its cluster, which does not replace it: stop one of the two";
-            return Err(Error::new(Code::Fork, what));
-        }
-        let own = self.storage.engine.stats().appended.term();
-        if term <= own {
-            let what = "this node was promoted too, so it does not follow the one that calls itself its successor: stop one \
-                        of them, and start it again with --replica-of the other one";
-            self.note_rival(&format!("{successor} was promoted too, stop one of the two"));
-            return Err(Error::new(Code::Fork, format!("{what}, term={own} successor_term={term}")));
-        }
-        self.hand_over(successor).map(drop)
+    /// Follows the node that has replaced this former primary.
+    pub(super) fn follow_successor(&self, successor: Address) -> Result<()> {
+        self.begin_to_follow(successor.clone());
+        self.decide(Decision { follows: Some(successor), ..Decision::default() })
+    }
+
+    fn begin_to_follow(&self, successor: Address) {
+        self.log.replication.applied(self.storage.engine.stats().appended);
+        self.log.replication.order(Order::Follow(successor));
     }
 }
 
@@ -478,10 +370,7 @@ mod tests {
     use emberkeep_storage::internal::sim::disk::SimDisk;
 
     use super::*;
-    use crate::node::{
-        Node,
-        replication::{HandOver, TakeOverAnswer},
-    };
+    use crate::node::{Node, replication::HandOver};
     use std::sync::Arc;
 
     #[test]
@@ -498,24 +387,25 @@ mod tests {
     }
 
     #[test]
-    fn the_old_primary_is_notified_after_each_restart_until_it_confirms() {
+    fn a_startup_completes_a_forced_promotion_that_a_crash_has_interrupted() {
         let disk = SimDisk::new();
-        let order_after_start = || Node::simulated_on(&disk).log().replication().orders().borrow().clone();
-        assert_eq!(order_after_start(), Order::Lead(None));
-        let left: Address = "a:1".parse().unwrap();
         let node = Node::simulated_on(&disk);
-        node.topology().decide(Decision { left: Some(left.clone()), ..Decision::default() }).unwrap();
+        let forced = node.topology().next_incarnation(Incarnation::default());
+        node.topology().decide(Decision { forced: Some(forced), ..Decision::default() }).unwrap();
         drop(node);
-        assert_eq!(order_after_start(), Order::Lead(Some(left)));
-        Node::simulated_on(&disk).topology().old_primary_knows().unwrap();
-        assert_eq!(order_after_start(), Order::Lead(None));
+        assert_eq!(Node::simulated_on(&disk).topology().authority().authority.own, forced);
+    }
 
-        // A node that has handed over meanwhile stays a replica.
-        let node = Node::simulated_on(&disk);
-        let replica = Decision { follows: Some("b:1".parse().unwrap()), ..Decision::default() };
-        node.topology().decide(replica.clone()).unwrap();
-        node.topology().old_primary_knows().unwrap();
-        assert_eq!(Decision::load(&disk, node.storage().data_dir()).unwrap(), replica);
+    /// Two replicas that follow each other would otherwise make a second writer without a forced command.
+    #[test]
+    fn a_replica_repeats_only_its_own_handover() {
+        let ([a, b], node): ([Address; 2], _) =
+            (["a:1", "b:2"].map(|at| at.parse().unwrap()), Node::simulated());
+        let position = node.topology().hand_over(a.clone()).unwrap();
+        assert_eq!(node.topology().hand_over(a).unwrap(), position);
+        assert!(node.topology().hand_over(b.clone()).is_err());
+        node.topology().follow(b.clone()).unwrap();
+        assert!(node.topology().hand_over(b).is_err());
     }
 
     /// The role was written after the promotion: without it, a restart made a replica of the only primary.
@@ -528,7 +418,7 @@ mod tests {
             let answer = async {
                 let is_asked = |order: &Order| matches!(order, Order::TakeOver(_));
                 node.log().replication().orders().wait_for(is_asked).await.unwrap();
-                node.log().replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
+                node.log().replication().released(HandOver::Done);
             };
             tokio::join!(node.promote(false), answer).0
         };
@@ -556,7 +446,7 @@ mod tests {
                     .detail()
                     .contains("changing its role")
             );
-            node.log().replication().released(TakeOverAnswer::Primary(HandOver::NoAnswer));
+            node.log().replication().released(HandOver::Done);
         };
         tokio::join!(node.committing(node.promote(false)), follow).0.unwrap();
         assert_eq!(node.topology().decision().unwrap().primary(None), None);

@@ -4,10 +4,12 @@
 //! they were confirmed. They are kept: an extra write does less harm than the loss of a confirmed one. Writes that only the lost
 //! members had are lost.
 //!
-//! The directory begins a new term, so no LSN names two contents if the lost members return.
+//! The directory begins a new term, so no LSN names two contents if the lost members return. Its next startup begins an incarnation,
+//! which stops them. A copy of a member becomes independent instead.
 
 use std::sync::Arc;
 
+use emberkeep_client::internal::peer::nonce;
 use emberkeep_storage::{
     Components, Lsn, Settings,
     internal::{Agree, OpenOptions, Position, holds_data, ledger::Ledger},
@@ -17,7 +19,11 @@ use crate::{
     error::{Code, Error, Result},
     node::{
         Node, NodeOptions, Opening, TierSettings,
-        role::{Claim, Decision, Membership},
+        role::{
+            Decision, Membership,
+            known::Known,
+            origin::{Origin, is_replaced},
+        },
     },
     replica_set::raft,
     system,
@@ -54,6 +60,12 @@ fn open_within_memory(settings: &Settings, components: &Components) -> Result<No
 /// `InvalidArgument` if the directory does not belong to a member; `Locked`, `CorruptRecord`, `Io`.
 pub(crate) fn recover(settings: Settings, components: Components) -> Result<Position> {
     let (vfs, data_dir) = (components.vfs.clone(), settings.data_dir.clone());
+    // Marks a copy as one before its files change.
+    let replaces_set = match Origin::find(&vfs, &data_dir, None)? {
+        Origin::Original | Origin::Forced | Origin::Attached => true,
+        Origin::Copied => false,
+        Origin::Detached(why) => is_replaced(&why),
+    };
     let decision = Decision::load(&*vfs, &data_dir)?;
     let membership = decision.membership.clone().unwrap_or_default();
     // The file that records the membership may have been deleted.
@@ -73,6 +85,8 @@ pub(crate) fn recover(settings: Settings, components: Components) -> Result<Posi
     let (ledger, found) = Ledger::open(vfs.clone(), &data_dir).map_err(|e| damaged(&e))?;
     drop(ledger);
     let groups = raft::groups(&found.entries).map_err(|e| damaged(&e))?;
+    let members = membership.set.iter().flat_map(|set| set.members.values());
+    let members = Vec::from_iter(members.filter_map(|member| member.http.parse().ok()));
     // From here on it must not rejoin its set: its log is about to receive writes that the others may not have.
     Decision { membership: Some(Membership { is_given_up: true, ..membership }), ..decision }
         .save(&*vfs, &data_dir)?;
@@ -83,16 +97,15 @@ pub(crate) fn recover(settings: Settings, components: Components) -> Result<Posi
         engine.follow(&group.frames).map_err(Error::from_engine)?;
     }
     engine.promote().map_err(Error::from_engine)?;
-    node.topology().begin_takeover(Claim::Firm);
-    // On a full disk, the next startup finds the claim by the new term.
-    if let Err(error) = node.topology().store_claim()
-        && !matches!(error.code(), Code::StorageFull | Code::Overloaded)
-    {
-        return Err(error);
-    }
     let position = engine.position().wait().map_err(Error::from_engine)?;
     engine.close().map_err(Error::from_engine)?;
     Ledger::discard(&*vfs, &data_dir).map_err(Error::from_engine)?;
-    Decision::default().save(&*vfs, &data_dir)?;
+    let mut known = Known::of_lineage(nonce());
+    if replaces_set {
+        known = node.topology().known();
+        members.iter().for_each(|member| known.remember(member, &members));
+        Origin::Forced.save(&*vfs, &data_dir, None)?;
+    }
+    Decision::default().save_with(&known, &*vfs, &data_dir)?;
     Ok(position)
 }

@@ -29,6 +29,8 @@ pub(crate) async fn take_new_seat(node: &Node, proposal: &Proposal, founded_at: 
         engine.follow(&tail.frames).map_err(Error::from_engine)?;
     }
     engine.sync_log().map_err(Error::from_engine)?;
+    // All survivors have the same founder, whose id is new.
+    node.topology().set_lineage(format!("{:016x}", plan.set.founder))?;
     Proposal::change_role(&plan, &*node.storage().vfs(), node.storage().data_dir())
 }
 

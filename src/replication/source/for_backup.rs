@@ -14,7 +14,7 @@ use tokio::{
 use super::{Source, Status, newer_snapshot};
 use crate::{
     error::{Error, Result},
-    node::{clock_lag::ClockLag, role_name, run_blocking, takeover::Takeovers},
+    node::{clock_lag::ClockLag, role_name, run_blocking},
     placement::Placement,
 };
 
@@ -35,9 +35,6 @@ pub(crate) struct ForBackup {
     pub is_reported: bool,
     /// The committed placement.
     pub placement: Option<Placement>,
-    /// The takeovers up to that placement.
-    #[serde(skip_serializing_if = "Takeovers::is_empty")]
-    pub takeovers: Takeovers,
     /// The node's map may be stale.
     pub is_fenced: bool,
     /// The age of a replica's data.
@@ -72,7 +69,6 @@ impl Source {
             role_name(Role::Replica).clone_into(&mut status.role);
         }
         let common = node.topology().common().await?;
-        let takeovers = common.as_ref().map(|common| common.takeovers.clone()).unwrap_or_default();
         let placement = match (node.topology().placement(), common) {
             (Some(placement), Some(common)) => {
                 Some(Placement { own: placement.own, map: common.map, frozen: [].into() })
@@ -82,7 +78,6 @@ impl Source {
         let more = ForBackup {
             is_reported: true,
             placement,
-            takeovers,
             is_fenced: node.topology().is_fenced(),
             staleness_ms: staleness.map_or(0, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             snapshot_written: engine.checkpoint_progress(),

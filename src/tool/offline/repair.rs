@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
-    node::role::{Decision, origin::Origin},
+    node::role::{Decision, known::Known, origin::Origin},
 };
 
 /// Number of lost changes that the text lists. It only counts the others; JSON has them.
@@ -61,7 +61,7 @@ impl Tool<'_> {
     fn give_up_keys(&self, yes: bool) -> Result<Option<&'static str>> {
         let decision = Decision::load(&*self.vfs, &self.data_dir)?;
         if !decision.is_follower() {
-            return Ok((!decision.replicas.is_empty()).then_some(OF_A_PRIMARY));
+            return Ok((!Known::load(&*self.vfs, &self.data_dir).replicas.is_empty()).then_some(OF_A_PRIMARY));
         }
         if yes {
             Origin::repaired().save(&*self.vfs, &self.data_dir, None)?;

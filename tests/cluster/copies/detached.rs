@@ -45,7 +45,7 @@ fn a_drill_serves_its_own_keys_and_leads_no_protocol_to_the_live_cluster() {
             assert!(names(&drill) && !live.sets.iter().any(names), "{said}");
         }
         attach(&mut drill);
-        assert_detached(&drill, "its original was still running");
+        assert_detached(&drill, "it may not replace its set");
     }
     assert!(live.keys.iter().all(|key| has(&live.sets[0], key, "live")));
     assert_eq!(map(&live.sets[0])["epoch"], epoch);

@@ -1,4 +1,4 @@
-//! Copies that are attached or promoted: they serve no key until the cluster has confirmed their map.
+//! Copies that are attached, or put in the place of their original: they serve no key until the cluster has confirmed their map.
 
 use super::*;
 
@@ -88,7 +88,7 @@ fn an_attached_set_serves_no_key_until_its_old_map_is_confirmed() {
         attach(&mut live.sets[lost]);
         live.sets[lost].restart();
         assert_eq!(put(&live.sets[lost], &live.keys[lost], "early"), 503);
-        assert!(live.sets[lost].health().contains("confirms its map"));
+        assert!(live.sets[lost].health().contains("serves no key until the cluster has granted"));
 
         live.sets[other].restart();
         eventually(|| live.sets[lost].is_ready());
@@ -173,50 +173,6 @@ fn a_copy_that_cannot_follow_its_primary_keeps_distrusting_its_map() {
     assert!(fs::read_to_string(restored.join("ORIGIN")).unwrap().contains(r#""attached":true"#));
 }
 
-#[test]
-fn the_map_keeps_a_set_that_answers_when_its_cut_off_replica_is_promoted() {
-    let mut live = Live::start();
-    let [first, second] = &mut live.sets;
-    let replica = cut_off_replica(second, &live.keys[1]);
-    let epoch = map(first)["epoch"].take();
-    promote(&replica);
-    eventually(|| {
-        assert_eq!(map(first)["epoch"], epoch);
-        [&*first, &replica].iter().all(|at| at.health().contains(REFUSED) && at.output().contains(REFUSED))
-    });
-    eventually(|| second.health().contains(REFUSED));
-    assert!(put(first, &live.keys[1], "later") < 300);
-    assert!(has(second, &live.keys[1], "later"));
-
-    // A write that the refused node acknowledged would be lost.
-    assert_eq!(replica.request("GET", "/readyz", b"").status, 503);
-    for key in &live.keys {
-        assert_eq!(put(&replica, key, "lost"), 503);
-        let batch = json!({ "ops": [{ "op": "delete", "key": key }] });
-        assert!(post(&replica, "/v1/batch", &batch.to_string()).text().contains("serves no key"));
-    }
-    assert!(replica.say(&format!("SET {} lost", live.keys[1])).starts_with("-TRYAGAIN"));
-    let refused = block_on(async {
-        let request = GetRequest { key: live.keys[1].clone().into(), ..GetRequest::default() };
-        grpc::client(replica.http).await.get(request).await.unwrap_err()
-    });
-    assert!(refused.message().contains("serves no key"), "{refused}");
-    second.kill();
-    eventually(|| has(&replica, &live.keys[1], "live"));
-    eventually(|| !first.health().contains(REFUSED));
-}
-
-/// Regression: no other set checks the first one, so it acknowledged writes beside its original.
-#[test]
-fn a_cut_off_replica_of_the_first_set_is_fenced_when_it_is_promoted() {
-    let live = Live::start();
-    let first = &live.sets[0];
-    let replica = cut_off_replica(first, &live.keys[0]);
-    promote(&replica);
-    eventually(|| replica.health().contains(REFUSED) && replica.request("GET", "/readyz", b"").status == 503);
-    assert!(live.keys.iter().all(|key| put(&replica, key, "lost") == 503 && has(first, key, "live")));
-}
-
 /// Regression: only single nodes were fenced. A copy that founded a set, and a set of copies, served their old maps.
 #[test]
 fn a_set_that_begins_from_copies_serves_no_key_until_its_map_is_confirmed() {
@@ -298,8 +254,19 @@ fn the_map_keeps_a_set_that_is_starting() {
     attach(&mut copy);
     eventually(|| {
         assert_eq!(map(first)["epoch"], epoch);
-        copy.health().contains(REFUSED)
+        copy.output().contains("is starting")
     });
+    assert_eq!(put(&copy, &live.keys[1], "early"), 503);
+    for command in ["SET {key} early", "GET {key}"] {
+        assert!(copy.say(&command.replace("{key}", &live.keys[1])).starts_with("-TRYAGAIN"));
+    }
+    let batch = json!({ "ops": [{ "op": "delete", "key": live.keys[1] }] });
+    assert!(post(&copy, "/v1/batch", &batch.to_string()).text().contains("serves no key"));
+    let refused = block_on(async {
+        let request = GetRequest { key: live.keys[1].clone().into(), ..GetRequest::default() };
+        grpc::client(copy.http).await.get(request).await.unwrap_err()
+    });
+    assert!(refused.message().contains("serves no key"), "{refused}");
 }
 
 /// Sends what a copy sends under a release that does not detach it.

@@ -135,6 +135,26 @@ impl Deployment {
         self.rejoin(node, binary);
     }
 
+    /// Loses the followers of the second set, and recovers its leader. Returns the health of that node after its startup.
+    pub fn recover_second_set(&mut self) -> String {
+        self.make_leader(3);
+        // The leader goes last, so it has every acknowledged write.
+        members(1).into_iter().rev().for_each(|node| self.nodes[node].kill());
+        self.nodes[4..6].iter().for_each(Node::lose_disk);
+        self.nodes[3].run_offline("cluster recover --accept-data-loss").is(0, &[]);
+        self.nodes[3].serve();
+        self.nodes[3].health()
+    }
+
+    /// Repeats the forced command, and founds the second set again.
+    pub fn attach_second_set(&mut self) {
+        self.nodes[3].kill();
+        self.nodes[3].run_offline("cluster attach").is(0, &[]);
+        self.nodes[3..6].iter_mut().for_each(Node::spawn);
+        self.nodes.iter_mut().for_each(|node| node.wait_serving());
+        self.settle();
+    }
+
     /// Keeps a node down until neither the leader's ledger nor its log reaches back far enough.
     pub fn catch_up_by_snapshot(&mut self, node: usize, binary: &Path, leader: usize) {
         println!("node{node} falls behind node{leader}");

@@ -44,6 +44,21 @@ fn a_cluster_of_format_3_upgrades_node_by_node() {
     upgrade_cluster(3);
 }
 
+#[test]
+#[ignore = "needs EMBERKEEP_RELEASE_BINARY"]
+fn an_upgraded_cluster_survives_the_forced_replacement_of_a_set() {
+    let mut live = Deployment::start(2, &release(), &[]);
+    (3..6).chain(1..3).for_each(|node| live.restart(node, binary()));
+    let refusal = live.recover_second_set();
+    assert!(refusal.contains("runs an earlier release"), "{refusal}");
+    live.nodes[0].stop();
+    live.nodes[0].site.binary = binary().into();
+    live.nodes[0].spawn();
+    live.attach_second_set();
+    expect_format(&live, 0..6, FORMAT_VERSION_LATEST);
+    live.verify();
+}
+
 /// The nodes keep the flag with which the release has created data of this format version.
 fn upgrade_cluster(format: u16) {
     let old = release();

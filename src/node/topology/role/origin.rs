@@ -36,10 +36,12 @@ use crate::{
 
 /// Why a member of a lost site is detached when it returns. The text is stored, so it must not change.
 pub(crate) const SUPERSEDED: &str = "its replica set was recovered without it in another zone";
-/// Why a node is detached, and read-only, when it returns after a takeover. The text is stored, so it must not change.
-pub(crate) const REPLACED: &str = "other nodes have replaced its set in the cluster";
+/// Why a node is detached, and read-only, when it has heard of a successor. The text is stored, so it must not change.
+pub(crate) const REPLACED: &str = "other nodes have replaced its set";
+/// Begins the reason why a node is detached, and read-only, after a forced command. The text is stored, so it must not change.
+pub(crate) const REFUSED: &str = "it may not replace its set";
 
-/// Whether a node is detached because its set was replaced. [`Origin::at_successor`] extends that reason.
+/// Whether a node is detached because its set was replaced. Release 0.3.0 has stored longer reasons.
 pub(crate) fn is_replaced(why: &str) -> bool {
     why.starts_with(REPLACED)
 }
@@ -54,8 +56,10 @@ const FILE_LEN_MAX: u64 = 4 << 10;
 pub(crate) enum Origin {
     /// The directory is new, or a server has used these very files.
     Original,
+    /// `cluster attach` or `cluster recover` has run, and no startup has acted on that yet.
+    Forced,
     /// A copy that takes the place of its original: an operator has attached it, or starts it on the same socket. In a cluster
-    /// an operator's mark stays until the map is trusted, and the takeover is stored or accepted.
+    /// the mark stays until the map is trusted.
     Attached,
     /// The directory's files were copied. In a cluster, a copy that continues as its original keeps this mark while it distrusts its map.
     Copied,
@@ -76,6 +80,9 @@ struct Stamp {
     /// See [`Origin::Attached`].
     #[serde(default)]
     attached: bool,
+    /// See [`Origin::Forced`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    forced: bool,
 }
 
 /// Identifies a file. The device is left out: its number changes when a volume moves.
@@ -96,12 +103,6 @@ impl Origin {
         Origin::Detached("a repair has given up some of its keys".to_owned())
     }
 
-    /// The mark of a replaced node that has followed itself. `--replica-of` does not override it, because that flag may lead to the
-    /// node again. The text is stored, so it must not change, and begins with [`REPLACED`].
-    pub(crate) fn at_successor() -> Origin {
-        Origin::Detached(format!("{REPLACED}, and it was started at their address"))
-    }
-
     /// The mark of `cluster detach`, which no flag overrides. The text is stored, so it must not change.
     pub(crate) fn by_operator() -> Origin {
         Origin::Detached("`cluster detach` was run on its directory".to_owned())
@@ -115,6 +116,7 @@ impl Origin {
     pub(crate) fn find(vfs: &Arc<dyn Vfs>, dir: &Path, socket: Option<&str>) -> Result<Origin> {
         Ok(match Stamp::load(&**vfs, dir)? {
             Some(Stamp { detached: Some(why), .. }) => Origin::Detached(why),
+            Some(stamp) if stamp.forced && stamp.is_in_its_file(dir) => Origin::Forced,
             Some(stamp) if stamp.attached && stamp.is_in_its_file(dir) => Origin::Attached,
             Some(stamp) if stamp.is_in_its_file(dir) => Origin::Original,
             Some(stamp) if socket.is_some() && stamp.socket.as_deref() == socket => Origin::Attached,
@@ -150,26 +152,14 @@ impl Origin {
         })
     }
 
-    /// Marks a copy as an original. Keeps a mark that `cluster detach` has written meanwhile.
+    /// Marks a copy as an original. Keeps a mark that a command has written meanwhile.
     ///
     /// # Errors
     /// `Io`.
     pub(crate) fn settle(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        Origin::Original.replace_if(vfs, dir, |stamp| stamp.attached || stamp.file.is_none())
-    }
-
-    /// Marks an attached directory as a plain copy. Keeps any other mark.
-    ///
-    /// # Errors
-    /// `Io`.
-    pub(crate) fn undo_attach(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        Origin::Copied.replace_if(vfs, dir, |stamp| stamp.attached)
-    }
-
-    /// Saves this mark in place of one that `is_outdated`, and keeps the socket.
-    fn replace_if(&self, vfs: &dyn Vfs, dir: &Path, is_outdated: fn(&Stamp) -> bool) -> Result<()> {
-        let outdated = Stamp::load(vfs, dir)?.filter(is_outdated);
-        outdated.map_or(Ok(()), |stamp| self.save(vfs, dir, stamp.socket.as_deref()))
+        let outdated =
+            Stamp::load(vfs, dir)?.filter(|stamp| !stamp.forced && (stamp.attached || stamp.file.is_none()));
+        outdated.map_or(Ok(()), |stamp| Origin::Original.save(vfs, dir, stamp.socket.as_deref()))
     }
 
     /// Replaces `ORIGIN` atomically, unless it says this already. On `Ok` it survives a power failure.
@@ -178,11 +168,11 @@ impl Origin {
     /// `Io`.
     pub(crate) fn save(&self, vfs: &dyn Vfs, dir: &Path, socket: Option<&str>) -> Result<()> {
         let detached = if let Origin::Detached(why) = self { Some(why.clone()) } else { None };
-        let attached = *self == Origin::Attached;
+        let (attached, forced) = (matches!(self, Origin::Attached | Origin::Forced), *self == Origin::Forced);
         let is_current = |old: Stamp| {
             old.is_in_its_file(dir)
                 && old.detached == detached
-                && old.attached == attached
+                && (old.attached, old.forced) == (attached, forced)
                 && old.socket.as_deref() == socket
         };
         if Stamp::load(vfs, dir)?.is_some_and(is_current) {
@@ -198,8 +188,14 @@ impl Origin {
                 lchown(dir.join(TEMPORARY), Some(owner.uid()), Some(owner.gid())).ok();
             }
             let file = (*self != Origin::Copied).then_some(FileId::of(&dir.join(TEMPORARY))?);
-            let stamp =
-                Stamp { version: VERSION, file, socket: socket.map(str::to_owned), detached, attached };
+            let stamp = Stamp {
+                version: VERSION,
+                file,
+                socket: socket.map(str::to_owned),
+                detached,
+                attached,
+                forced,
+            };
             serde_json::to_writer(&mut new, &stamp)?;
             new.write_all(b"\n")?;
             new.publish()

@@ -1,18 +1,43 @@
-//! The promotion of a read replica. It is refused while another node may take writes for the same data.
+//! The promotion of a read replica: a handover, or else a forced change of writer.
+
+use std::{sync::Weak, time::Duration};
 
 use emberkeep_client::internal::Address;
 use emberkeep_storage::internal::{Position, Role};
+use tokio::time::{sleep, timeout};
 
-use super::{Claim, Decision, Promotion, Topology};
+use super::{Decision, Topology};
 use crate::{
-    error::{Error, Result},
+    authority::{Incarnation, Stage},
+    error::{Code, Error, Result},
     node::{
         blocking::run_blocking,
-        replication::{HandOver, Link, Order, TakeOverAnswer, Upstream},
+        configuration::document::why_fenced,
+        replication::{HandOver, Link, Order, Upstream},
     },
 };
 
+/// How long a forced promotion in a cluster waits for its grant.
+const GRANT_WITHIN: Duration = Duration::from_secs(15);
+const GRANT_POLL: Duration = Duration::from_millis(10);
+
+/// The result of a promotion.
+#[derive(Clone, Debug)]
+pub struct Promotion {
+    /// The last frame of the old primary that this node has.
+    pub position: Position,
+    /// The old primary has handed over: nothing is lost.
+    pub is_handed_over: bool,
+    /// Without a handover: how long ago this node was last up to date. `None`: not since the start.
+    pub behind: Option<Duration>,
+}
+
 impl Topology {
+    /// Whether this replica follows a single primary outside a cluster, which `REPLICAOF NO ONE` may replace as in Redis.
+    pub(crate) fn follows_single_primary(&self) -> bool {
+        self.placement().is_none() && self.sources().is_some_and(|sources| sources.nodes.is_empty())
+    }
+
     /// Carries out a promotion, which must not be cancelled. `prepare` runs just before the new term begins.
     pub(in crate::node) async fn promote_to_the_end(
         &self,
@@ -22,7 +47,8 @@ impl Topology {
         self.refuse_fixed_role()?;
         let _turn = self.promotion.lock().await;
         self.refuse_before_restart()?;
-        if self.log.role() == Role::Primary {
+        let is_repeated = self.log.role() == Role::Primary;
+        if is_repeated && (!is_forced || self.authority().may_serve()) {
             return Err(Error::invalid("this node is a primary already"));
         }
         // An incomplete copy is refused before the primary hands over.
@@ -32,93 +58,84 @@ impl Topology {
             Some(upstream) => self.take_over(upstream, is_forced).await?,
             None => false,
         };
+        let referee = self.referee.get().and_then(Weak::upgrade);
+        let forced = match (is_handed_over, &referee) {
+            (true, _) => None,
+            (false, Some(referee)) => Some(self.next_incarnation(referee.check().await?)),
+            (false, None) => Some(self.next_incarnation(Incarnation::default())),
+        };
         self.log.replication.order(Order::Idle);
-        let behind = upstream
-            .as_ref()
-            .and_then(|upstream| upstream.current_at)
-            .map(|at| self.storage.uptime_since(at));
-        let left = upstream.map(|upstream| upstream.primary);
-        match self.begin_term(left.clone(), prepare).await {
-            Ok(position) => {
-                tracing::warn!(
-                    "this node takes writes now, position={position} handed_over={is_handed_over}"
-                );
-                self.log.replication.order(Order::Lead(left));
-                // After a failure, the driver of the cluster retries this.
-                if let Ok(stored) = self.store_claim() {
-                    self.log.wait_for(stored).await.ok();
-                }
-                Ok(Promotion { position, is_handed_over, behind })
+        let behind =
+            upstream.as_ref().and_then(|upstream| Some(self.storage.uptime_since(upstream.current_at?)));
+        let followed = upstream.map(|upstream| upstream.primary);
+        let position = self.begin_term(followed.as_ref(), forced, prepare).await.inspect_err(|error| {
+            if let Some(left) = &followed {
+                let advice = if is_handed_over { ", which takes no more writes: promote again" } else { "" };
+                tracing::error!("this node was not promoted and still follows {left}{advice}: {error}");
+                self.log.replication.order(Order::Follow(left.clone()));
             }
-            Err(error) => {
-                let advice =
-                    if is_handed_over { ", which takes no more writes: promote one of them" } else { "" };
-                if let Some(left) = left {
-                    tracing::error!("this node was not promoted and still follows {left}{advice}: {error}");
-                    self.log.replication.order(Order::Follow(left));
-                }
-                Err(error)
-            }
+        })?;
+        tracing::warn!("this node is the primary now, position={position} handed_over={is_handed_over}");
+        self.log.wait_for(self.resume_incarnation()?).await?;
+        // The news may have arrived during the promotion.
+        self.stop_if_replaced()?;
+        self.wait_for_grant().await?;
+        if let Some(referee) = referee.filter(|_| !is_handed_over) {
+            referee.announce().await;
         }
+        Ok(Promotion { position, is_handed_over, behind })
     }
 
-    /// Returns whether the primary has handed over. After a refusal this node follows it again.
+    /// Returns whether the primary has handed over. Otherwise this node follows it again.
     async fn take_over(&self, Upstream { primary, link, .. }: &Upstream, is_forced: bool) -> Result<bool> {
         let replication = &self.log.replication;
-        let answer = match link {
-            Link::Following | Link::Copying(..) if replication.follows_a_set() => {
-                TakeOverAnswer::Member(primary.clone())
-            }
-            _ => replication.take_over(primary.clone(), is_forced).await,
-        };
+        if replication.follows_a_set() && matches!(link, Link::Following | Link::Copying(..)) {
+            return Err(member_answers(primary));
+        }
+        let answer = replication.take_over(primary.clone()).await;
+        if answer == HandOver::Done {
+            return Ok(true);
+        }
+        replication.order(Order::Follow(primary.clone()));
         // Read again, because the primary may have become a replica meanwhile.
-        let refusal = match (answer, self.log.upstream().and_then(|upstream| upstream.follows)) {
-            (TakeOverAnswer::Primary(HandOver::Done), _) => return Ok(true),
-            (TakeOverAnswer::Member(member), _) => format!(
-                "{member} is in a replica set, which elects its primary by itself, so this replica cannot take over while a member \
-                 answers. If the whole set has just failed, retry in some seconds. If most members are lost for good, run \
-                 `cluster recover` on one that is left. For an independent copy restore a backup"
-            ),
+        Err(Error::invalid(match (answer, self.log.upstream().and_then(|upstream| upstream.follows)) {
             (_, Some(first)) => format!(
                 "this node follows a replica, which cannot hand over: promote that one, or let this node follow {first} first, \
                  followed={primary}"
             ),
-            (TakeOverAnswer::OtherPrimary(other), _) => {
-                format!(
-                    "{other} takes writes for this data: let this node follow that server first, or stop that server"
-                )
-            }
-            (TakeOverAnswer::Primary(HandOver::Refused), _) => format!(
+            (HandOver::Refused, _) => format!(
                 "{primary} takes writes, and this node could not take over from it: retry, or see /health and the logs of both. To \
                  promote this node without the latest data of that server, stop that server first"
             ),
-            (TakeOverAnswer::Unsure(why), _) => {
-                format!(
-                    "{why}. Make sure that no other server takes writes for this data, and then run `emberkeep promote --force URL`, \
-                     or send POST /v1/promote/force"
-                )
-            }
-            (TakeOverAnswer::Primary(HandOver::NoAnswer), _) => return Ok(false),
-        };
-        replication.order(Order::Follow(primary.clone()));
-        Err(Error::invalid(refusal))
+            _ if is_forced => return Ok(false),
+            _ => format!(
+                "{primary} does not hand over. If it has moved, restart this node with the new address. If it is lost, run \
+                 `emberkeep promote --force URL` or send POST /v1/promote/force, which gives up the writes that this node lacks"
+            ),
+        }))
     }
 
     /// Stores the decision, and then becomes the primary. Returns the position before that.
     async fn begin_term(
         &self,
-        left: Option<Address>,
+        followed: Option<&Address>,
+        forced: Option<Incarnation>,
         prepare: impl Future<Output = Result<()>>,
     ) -> Result<Position> {
         let position = self.storage.engine.position().await.map_err(Error::from_engine)?;
         prepare.await?;
-        self.decide(Decision { left: left.clone(), ..Decision::default() })?;
-        self.begin_takeover(Claim::Firm);
+        let before = self.decision()?;
+        followed.map_or(Ok(()), |left| self.remember_replica(left))?;
+        self.decide(Decision {
+            left: followed.cloned().or(before.left.clone()),
+            forced,
+            ..Decision::default()
+        })?;
         // If the power fails from here on, the next start begins the term.
         let engine = self.storage.engine.clone();
         let promoted = run_blocking(move || engine.promote().map_err(Error::from_engine)).await;
         if promoted.is_err()
-            && let Err(error) = self.decide(Decision { follows: left, ..Decision::default() })
+            && let Err(error) = self.decide(before)
         {
             tracing::error!(
                 "a restart would make this node a primary, because its role could not be stored: {error}"
@@ -126,4 +143,37 @@ impl Topology {
         }
         promoted.map(|()| position)
     }
+
+    /// # Errors
+    /// `InvalidArgument` if this node was refused or replaced; `Behind` if it goes on waiting.
+    async fn wait_for_grant(&self) -> Result<()> {
+        let is_waiting = || {
+            self.log.role() == Role::Primary
+                && matches!(self.authority().authority.stage, Stage::Asking | Stage::Announcing)
+        };
+        let decided = async {
+            while is_waiting() {
+                sleep(GRANT_POLL).await;
+            }
+        };
+        timeout(GRANT_WITHIN, decided).await.ok();
+        let stage = self.committed_document().await?.state().authority.stage;
+        match (self.successor(), stage) {
+            (Some(other), _) => {
+                Err(Error::invalid(format!("{other} was promoted later, and this node follows it")))
+            }
+            (None, Stage::Serving) => Ok(()),
+            (None, Stage::Refused) => Err(Error::invalid(why_fenced(stage))),
+            (None, _) => Err(Error::new(Code::Behind, why_fenced(stage))),
+        }
+    }
+}
+
+/// Refuses a forced change beside a member of the old set.
+pub(crate) fn member_answers(member: &Address) -> Error {
+    Error::invalid(format!(
+        "{member} is in a replica set, which elects its primary by itself, so this node cannot take over while a member answers. If \
+         the whole set has just failed, retry in some seconds. If most members are lost for good, stop the others, and run \
+         `cluster recover` on one of them"
+    ))
 }

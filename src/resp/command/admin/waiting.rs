@@ -44,7 +44,7 @@ pub(crate) fn replica_of<'a>(
         if is(&args[1], "NO") && is(&args[2], "ONE") {
             // As in redis-server, this is no error on a primary.
             if shared.node.log().role() == Role::Replica {
-                shared.node.promote(false).await?;
+                shared.node.promote(shared.node.topology().follows_single_primary()).await?;
             }
             reply.ok();
             return Ok(());

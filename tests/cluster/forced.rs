@@ -1,0 +1,209 @@
+//! Each forced command with real processes, TLS and keys. `src/cluster/tests/schedules.rs` has the faults around them.
+
+use std::fs;
+
+use crate::support::{
+    Cluster, Node, Security, Site, budget,
+    endpoint::key_target,
+    wait::{eventually, wait_for},
+};
+
+const REPLACED: &str = "other nodes have replaced its set";
+
+fn site(nodes: usize) -> Site {
+    budget::reserve(nodes);
+    Site::with(Security::TlsAndKeys)
+}
+
+fn put(node: &Node, key: &str, value: &str) -> bool {
+    node.request("PUT", &key_target(key), value.as_bytes()).status < 300
+}
+
+fn has(node: &Node, key: &str, value: &str) -> bool {
+    let read = node.request("GET", &key_target(key), b"");
+    read.status == 200 && read.text() == value
+}
+
+/// A read replica that has copied `key`.
+fn replica_of(node: &Node, key: &str) -> Node {
+    eventually(|| put(node, key, "before"));
+    let replica = node.start_replica(&[]);
+    eventually(|| has(&replica, key, "before"));
+    replica
+}
+
+/// Starts the members of a replaced set, and waits until each says so. None may take a write meanwhile.
+fn expect_replaced(members: &mut [Node], key: &str) {
+    members.iter_mut().for_each(Node::spawn);
+    members.iter_mut().for_each(|member| member.wait_serving());
+    eventually(|| {
+        assert!(!put(&members[0], key, "lost"));
+        members.iter().all(|member| member.health().contains("replaced"))
+    });
+    assert!(members.iter().any(|member| member.health().contains(REPLACED)));
+}
+
+#[test]
+fn only_force_replaces_a_lost_primary_and_one_command_goes_back() {
+    let mut old = site(3).start("old", &["--format-version=4"]);
+    let [mut new, sibling] = [(); 2].map(|()| replica_of(&old, "key"));
+    old.kill();
+    new.run("promote").is(2, &["does not hand over", "promote --force"]);
+    new.run("promote --force").is(0, &["later ones are lost", "until it hears", "format version 5"]);
+    sibling.run("promote --force").is(2, &["takes writes for this data"]);
+    // It keeps its role although its flag names the old primary.
+    new.restart();
+    assert!(put(&new, "key", "new"));
+    assert_eq!(new.status()["format_version"], 5);
+
+    // Only the sibling can tell the old primary.
+    new.kill();
+    old.serve();
+    assert_eq!(old.info("role"), "slave");
+    assert!(sibling.health().contains("has replaced the primary"));
+
+    assert_eq!(old.say("REPLICAOF NO ONE"), "+OK");
+    assert!(has(&old, "key", "before") && put(&old, "key", "back"));
+    new.serve();
+    assert_eq!(new.info("role"), "slave");
+    eventually(|| new.health().contains("--discard-after"));
+}
+
+/// Regression: the command succeeded, and both nodes took writes.
+#[test]
+fn no_command_replaces_a_primary_that_has_only_moved() {
+    let mut primary = site(2).start("primary", &[]);
+    let replica = replica_of(&primary, "key");
+    primary.kill();
+    primary.renumber();
+    primary.serve();
+    replica.run("promote").is(2, &["If it has moved"]);
+    let port = format!(":{}\"", primary.http.port());
+    eventually(|| fs::read_to_string(replica.data_dir.join("ROLE")).unwrap().contains(&port));
+    replica.run("promote --force").is(2, &["takes writes for this data"]);
+    assert!(replica.say("REPLICAOF NO ONE").contains("takes writes for this data"));
+}
+
+#[test]
+fn a_replica_set_stops_when_it_hears_of_its_promoted_replica() {
+    let mut set = Cluster::plan(&site(4), &[3], &[]).start();
+    let replica = replica_of(&set[0], "key");
+    set[0].kill();
+    replica.run("promote --force").is(2, &["while a member answers"]);
+    set.iter_mut().for_each(Node::kill);
+    assert!(replica.say("REPLICAOF NO ONE").contains("promote --force"));
+    replica.run("promote --force").is(0, &[]);
+    expect_replaced(&mut set, "key");
+    assert!(has(&replica, "key", "before") && put(&replica, "key", "new"));
+}
+
+#[test]
+fn a_promoted_replica_replaces_a_later_set_with_a_bare_quorum_in_the_first() {
+    let mut live = Cluster::plan(&site(5), &[3, 1], &["--format-version=4"]).start();
+    let key = live.key_of_set(2);
+    let mut replica = replica_of(&live[3], &key);
+    live[2].kill();
+    live[3].kill();
+    wait_for("a primary", || live[0].run("cluster status").out.contains("node1").then_some(()).ok_or("none"));
+    replica.run("promote --force").is(0, &[]);
+    assert!(put(&replica, &key, "new"));
+    live[2].serve();
+    eventually(|| has(&live[2], &key, "new") && live[2].status()["format_version"] == 5);
+
+    replica.kill();
+    live[3].serve();
+    assert_eq!(live[3].info("role"), "slave");
+    assert!(!put(&live[3], &key, "lost") && !has(&live[3], &key, "before"));
+    replica.serve();
+    eventually(|| has(&live[3], &key, "new"));
+}
+
+#[test]
+fn a_recovered_member_founds_the_first_set_again_and_the_lost_members_stop() {
+    let mut live = Cluster::plan(&site(4), &[3, 1], &[]).start();
+    let key = live.key_of_set(1);
+    let last = live.primary_of(&[0, 1, 2]);
+    eventually(|| put(&live[last], &key, "before"));
+    live[..3].iter_mut().for_each(Node::kill);
+    live[last]
+        .run_offline("cluster recover --accept-data-loss")
+        .is(0, &["Later writes of that set are lost"]);
+    let use_directories = |live: &mut Cluster, extension| {
+        let lost = live[..3].iter_mut().enumerate().filter(|(at, _)| *at != last);
+        lost.for_each(|(_, node)| node.data_dir.set_extension(extension).then_some(()).unwrap());
+    };
+    use_directories(&mut live, "new");
+    live[..3].iter_mut().for_each(Node::spawn);
+    eventually(|| has(&live[3], &key, "before"));
+    eventually(|| put(&live[3], &key, "new"));
+    eventually(|| live[..3].iter().all(Node::is_ready));
+
+    live[..3].iter_mut().for_each(Node::kill);
+    use_directories(&mut live, "");
+    live.swap(last, 2);
+    expect_replaced(&mut live[..2], &key);
+}
+
+#[test]
+fn an_attached_backup_replaces_the_first_set_at_a_new_address_once_the_original_is_gone() {
+    let mut live = Cluster::plan(&site(3), &[1, 1], &[]).start();
+    let (key, site) = (live.key_of_set(1), live.site.clone());
+    eventually(|| put(&live[0], &key, "before"));
+    site.run(&format!("backup --one-set {} backup", live[0].url())).is(0, &[]);
+    site.run("restore backup --to restored").is(0, &[]);
+    let mut copy = site.node("restored", &[]);
+    copy.run_offline("cluster attach").is(0, &["are lost"]);
+    copy.serve();
+    assert!(copy.health().contains("takes writes for this data") && !put(&copy, &key, "lost"));
+
+    // The refusal holds until the command is repeated.
+    live[0].kill();
+    copy.restart();
+    assert!(copy.health().contains("detached copy"));
+    copy.run_offline("cluster attach").is(0, &[]);
+    copy.restart();
+    eventually(|| has(&live[1], &key, "before") && put(&live[1], &key, "new"));
+
+    live[0].serve();
+    assert_eq!(live[0].info("role"), "slave");
+    assert!(has(&copy, &key, "new"));
+}
+
+/// A restored backup has the data set of its original, and may get an address that the original still calls.
+#[test]
+fn a_promotion_in_a_drill_does_not_stop_the_original() {
+    let site = site(3);
+    let original = site.start("original", &["--format-version=4"]);
+    let mut replica = replica_of(&original, "key");
+    site.run(&format!("backup {} backup", original.url())).is(0, &[]);
+    site.run("restore backup --to drill").is(0, &[]);
+    let mut drill = site.start("drill", &[]);
+    replica.kill();
+    replica.lose_disk();
+    replica.set_flags(&["--replica-of", &drill.url()]).serve();
+    eventually(|| has(&replica, "key", "before"));
+    drill.kill();
+    replica.run("promote --force").is(0, &[]);
+
+    // A startup asks every read replica.
+    let mut original = original;
+    original.restart();
+    assert!(put(&original, "key", "live"));
+    drill.serve();
+    assert_eq!([original.info("role"), drill.info("role")], ["master", "slave"]);
+}
+
+#[test]
+fn a_successor_tells_its_news_while_it_starts() {
+    let mut old = site(2).start("old", &[]);
+    let mut new = replica_of(&old, "key");
+    old.kill();
+    new.run("promote --force").is(0, &[]);
+    new.kill();
+    // It waits for these nodes, and answers meanwhile as during a long load.
+    let peers = [(); 2].map(|()| format!("https://{}", crate::support::ports::free_address())).join(",");
+    new.set_flags(&["--peers", &peers]).spawn();
+    new.says("waiting for the other members");
+    old.serve();
+    assert_eq!(old.info("role"), "slave");
+}
