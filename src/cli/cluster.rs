@@ -40,6 +40,7 @@ If the server requires API keys, set EMBERKEEP_KEY to one with the role admin.
 Examples:
   emberkeep cluster status
   emberkeep cluster add http://cache4:8080
+  emberkeep cluster add http://cache2:8080 http://cache3:8080
   emberkeep cluster replace cache2 http://cache5:8080
   emberkeep cluster transfer cache3
   emberkeep cluster weight 2 0
@@ -83,10 +84,12 @@ enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Add a node that was started with --peers and waits. It replaces a member with the same name or address.
+    /// Add a node that was started with --peers and waits. It replaces a member with the same name or address. With two
+    /// such nodes, a single node becomes a replica set while it serves.
     Add {
         /// Address of the node, such as http://cache4:8080
-        node: Address,
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<Address>,
     },
     /// Replace a node, whether it works or not, by one that was started with --peers and waits.
     Replace {
@@ -188,7 +191,7 @@ pub(super) fn run(flags: ClusterFlags) -> Result<ExitCode, Failed> {
             show(&text);
             return Ok(if has_primary { ExitCode::SUCCESS } else { ExitCode::from(NO_PRIMARY) });
         }
-        Cluster::Add { node } => cluster::add(&url, &node),
+        Cluster::Add { nodes } => cluster::add(&url, &nodes),
         Cluster::Replace { name, node } => cluster::replace(&url, &name, &node),
         Cluster::Remove { name } => cluster::remove(&url, &name),
         Cluster::Transfer { name } => cluster::transfer(&url, &name),

@@ -54,7 +54,8 @@ pub(super) fn started(status: &str) {
 /// Keeps the status of a member of a replica set current.
 pub(super) async fn follow_set(node: Arc<Node>) {
     let mut shown = String::new();
-    while node.log().is_member() && env::var_os("NOTIFY_SOCKET").is_some() {
+    while env::var_os("NOTIFY_SOCKET").is_some() {
+        node.log().until_member().await;
         tokio::time::sleep(LOOK_EVERY).await;
         let view = node.log().set_view();
         let problem = view.trouble.as_ref().map(|trouble| &trouble.why).or(view.unready.as_ref());

@@ -1,11 +1,12 @@
 //! At its start, a node of a replica set finds the other nodes and joins them.
 
-use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use emberkeep_client::internal::PeerKey;
 use emberkeep_storage::{
     Components, Fsync,
     internal::{
+        Archive,
         format::file_name::{LOCK, SNAP_DIR, WAL_DIR},
         holds_data,
         ledger::Ledger,
@@ -23,16 +24,15 @@ use crate::{
     node::{
         Node, Opening,
         recovery::Proposal,
-        replication::Names,
-        role::{Decision, Formed, Membership},
+        replication::{Names, show_id},
+        role::{Decision, Formed, Member, Membership},
     },
     replica_set::{
-        Sockets,
+        OwnSet, Sockets,
         bootstrap::{Hello, form, rejoin},
         driver::{Driver, Start},
         healing::{DamagedMember, Healing},
         identity::memory_only_id,
-        peer_server::Members,
         timing::BOOTSTRAP_PAUSE,
     },
     replication::{follower::Limits, link},
@@ -87,11 +87,8 @@ pub(super) fn take_seat(
     healing.iter().try_for_each(|healing| healing.set_aside(vfs, data_dir))?;
     let membership = match decision.membership {
         None if peers.members.is_empty() => return Ok(None),
-        None if decision.follows.is_some() => {
-            let what = "this directory belongs to a replica, which cannot become a member of a replica set: use an \
-                        empty directory";
-            return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
-        }
+        // A read replica that was to become a member stays one without --peers.
+        Some(_) if decision.follows.is_some() && peers.members.is_empty() => return Ok(None),
         None => {
             create_dirs(vfs, data_dir).map_err(|e| {
                 Error::new(
@@ -120,15 +117,11 @@ pub(super) fn take_seat(
     }
     // The first startup may have ended just after it had created the data set, which then lacks its format version.
     let is_unused = membership.set.is_some() && !membership.has_ledger && has_no_frame(vfs, data_dir);
-    let hello = Hello {
-        id: membership.id,
-        name: peers.node_id.clone().unwrap_or_else(|| own_name(&names.http)),
-        resp: names.resp.clone(),
-        has_data: !is_unused && holds_data(vfs, data_dir).map_err(Error::from_engine)?,
-        limits: Limits { is_derived: settings.has_derived_limit, ..Limits::of(&settings.engine) },
-        sees: BTreeMap::new(),
-        set: membership.set.clone(),
-    };
+    let has_data = !is_unused && holds_data(vfs, data_dir).map_err(Error::from_engine)?;
+    let copied =
+        (has_data && decision.follows.is_some()).then(|| end_of_log(components, data_dir)).transpose()?;
+    let hello =
+        Hello { has_data, copied, set: membership.set.clone(), ..hello(settings, names, membership.id) };
     greeting.set(&hello);
     let waiting = |why: &str| report_wait(loading, why);
     let runtime = tool::runtime()?;
@@ -152,7 +145,8 @@ pub(super) fn take_seat(
                 )?,
             };
             let membership = Membership { id: hello.id, set: Some(set.clone()), ..Membership::default() };
-            Decision { membership: Some(membership), ..decision }.save(vfs, data_dir)?;
+            Decision { membership: Some(membership), follows: None, yielded: None, ..decision }
+                .save(vfs, data_dir)?;
             set
         }
     };
@@ -183,6 +177,36 @@ pub(super) fn take_seat(
     };
     let ((of, format), founds) = (source.unzip(), is_founder.then(|| members.clone()));
     Ok(Some(Seat { opening: Opening::Member(of), start: Start::new(hello, me, founds), format }))
+}
+
+/// The greeting of a node without data.
+fn hello(settings: &Config, names: &Names, id: u64) -> Hello {
+    Hello {
+        id,
+        name: settings.peers.node_id.clone().unwrap_or_else(|| own_name(&names.http)),
+        resp: names.resp.clone(),
+        limits: Limits { is_derived: settings.has_derived_limit, ..Limits::of(&settings.engine) },
+        ..Hello::default()
+    }
+}
+
+/// The seat that a single node takes if it founds a set later.
+///
+/// # Errors
+/// `Io` if the system has no random numbers.
+pub(super) fn seat_of_founder(settings: &Config, names: &Names) -> Result<Start> {
+    let id = random_id(&Components::os().map_err(Error::from_engine)?);
+    Ok(Start::new(Hello { has_data: true, ..hello(settings, names, id) }, Member::default(), None))
+}
+
+/// As [`Hello::copied`]. Loads the data.
+fn end_of_log(components: &Components, data_dir: &Path) -> Result<(String, String)> {
+    let read = || {
+        let data = Archive::open(data_dir, components.clone(), None)?;
+        let end = (show_id(data.data_set()?.id), data.position()?.to_string());
+        data.close().map(|()| end)
+    };
+    read().map_err(Error::from_engine)
 }
 
 /// Tells the log, the supervisor and the clients why the startup waits for other members.
@@ -240,7 +264,7 @@ pub(super) fn heal(
     member.renew(retired, random_id(&components), clock.wall())
 }
 
-/// Starts this member of the set. Returns its driver, and the service that answers the other members.
+/// Starts this member of the set.
 ///
 /// # Errors
 /// `Io` if the votes of this node cannot be read, or do not fit its data.
@@ -249,12 +273,10 @@ pub(super) fn take_part(
     start: Start,
     key: Option<PeerKey>,
     loading: &http::Loading,
-) -> Result<(Driver, Arc<Members>)> {
+) -> Result<OwnSet> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot take part in the replica set: {e}"));
     node.topology().greeting().copy(&loading.greeting);
-    let driver = Driver::start(node, key, start).map_err(failed)?;
-    let members = driver.members();
-    Ok((driver, Arc::new(members)))
+    Driver::start(node, key, start).map(OwnSet::of).map_err(failed)
 }
 
 /// With `--peers` or `--join` the default directory of a node is below that of a single node. So a single node that is restarted

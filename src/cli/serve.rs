@@ -57,10 +57,7 @@ use crate::{
         upgrade::FORMAT_MIN, users::DEFAULT_USER,
     },
     observe::{self, startup},
-    replica_set::{
-        driver::{Driver, Start},
-        healing::open_checked,
-    },
+    replica_set::{OwnSet, driver::Start, healing::open_checked},
     replication::{link, messages},
     resp::{self, EarlyClient, LoadState, PortOptions, RedisConf},
     settings::{Config, TlsFiles, threads_on},
@@ -205,7 +202,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         link::start(node.clone(), key.clone()).map_err(no_threads)?;
         messages::start(node.clone(), key.clone()).map_err(no_threads)?;
     }
-    let seat = seat.map(|seat| Start {
+    let with_flags = |seat| Start {
         timing: config.timing,
         peers: config.peers.members.clone(),
         redeliver: config.redeliver.clone(),
@@ -214,19 +211,23 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
             .as_ref()
             .and_then(|listener| listener.local_addr().ok())
             .map(|at| at.port()),
+        allows_one: config.allows_one,
         ..seat
-    });
+    };
     node.log().replication().read_index.set_level(config.read_level);
-    if config.allows_one && seat.is_some() {
-        node.log().replication().leader_lease().allow_one();
-    }
-    let member = seat.map(|seat| replica_set::take_part(&node, seat, key.clone(), &loading)).transpose()?;
-    let (member, members) = member.unzip();
+    let is_member = seat.is_some();
+    let set = Arc::new(match seat {
+        Some(seat) => replica_set::take_part(&node, with_flags(seat), key.clone(), &loading)?,
+        None => OwnSet::foundable(
+            with_flags(replica_set::seat_of_founder(&config, node.log().names())?),
+            key.clone(),
+        ),
+    });
     node.load_access_state();
     let keeping = runtime.spawn(node.clone().keep_access_state().boxed());
     runtime.spawn(node.config().clone().watch_clock().boxed());
     runtime.spawn(node.monitor().clone().run_watchdog(config.script_time).boxed());
-    if member.is_none() {
+    if !is_member {
         runtime.spawn(node.monitor().clone().watch_disk().boxed());
         runtime.spawn(node.live().clone().keep().boxed());
     }
@@ -237,15 +238,10 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         node.topology().allow_unreplicated();
     }
     let cluster = is_attached.then(|| {
-        cluster::start(
-            &node,
-            members.clone(),
-            key.clone(),
-            config.peers.join.clone(),
-            config.peers.replace_after,
-        )
+        cluster::start(&node, set.clone(), key.clone(), config.peers.join.clone(), config.peers.replace_after)
     });
-    let others = http::Others { members, cluster: cluster.transpose().map_err(no_threads)?, tunnels: None };
+    let others =
+        http::Others { set: set.clone(), cluster: cluster.transpose().map_err(no_threads)?, tunnels: None };
     others.cluster.iter().for_each(|cluster| cluster.start_autoscaler(config.autoscale.clone()));
     node.access().configure_users(users, peers::is_secret(key.as_ref()))?;
     if key.is_some() && !peers::is_secret(key.as_ref()) {
@@ -253,7 +249,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     }
     // The data may require keys too.
     peers::refuse_public_key(key.as_ref(), node.access().requires_key())?;
-    if member.is_none() && node.access().stores_users() {
+    if !is_member && node.access().stores_users() {
         // Otherwise a crash right after the startup could undo what clients have seen.
         runtime.block_on(async {
             tokio::time::timeout(USERS_DEADLINE, node.access().store_own_users()).await.ok()
@@ -269,7 +265,7 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
         news::take_heard(&node, &loading)?;
     }
     let (fsync, dump_file) = (config.engine.fsync, redis_conf.dump_file.clone());
-    if member.is_some() && !config.has_http_threads {
+    if is_member && !config.has_http_threads {
         // On two cores a second thread would compete with Raft, and halve the commit groups.
         config.http.threads = threads_on(config.http.threads);
     }
@@ -278,19 +274,12 @@ pub(super) fn run(mut config: Config, redis_conf: RedisConf, reread: reload::Rer
     // These clones would keep the ports open during the stop.
     drop((listener, resp_listener));
     let (jobs, restarts) = runtime.block_on(
-        serve(
-            (sockets, load_state.take_clients()),
-            &node,
-            (config, redis_conf),
-            (key, others, member.as_ref()),
-            tls,
-            signals,
-        )
-        .boxed_local(),
+        serve((sockets, load_state.take_clients()), &node, (config, redis_conf), (key, others), tls, signals)
+            .boxed_local(),
     )?;
     let saved =
         dump_file.filter(|_| !restarts).map_or(Ok(()), |file| runtime.block_on(file.save_at_stop(&node)));
-    if let Some(member) = member {
+    if let Some(member) = set.driver() {
         runtime.block_on(member.stop());
     }
     keeping.abort();
@@ -395,14 +384,14 @@ async fn serve(
     (Sockets { http, redis, redis_line, sentinel }, early): (Sockets, Vec<EarlyClient>),
     node: &Arc<Node>,
     (config, redis_conf): (Config, RedisConf),
-    (key, mut others, member): (Option<PeerKey>, http::Others, Option<&Driver>),
+    (key, mut others): (Option<PeerKey>, http::Others),
     tls: Option<Arc<Tls>>,
     mut signals: Signals,
 ) -> Result<(Vec<Jobs>, bool)> {
     let failed = |e: io::Error| Error::new(Code::Io, format!("cannot start serving: {e}"));
     let address = http.as_ref().map(Listeners::local_addr).transpose().map_err(failed)?;
     let requests = Arc::new(Budget::new(config.request_bytes_max));
-    let mut stop_requests = node.stop_requests.subscribe();
+    let (mut stop_requests, set) = (node.stop_requests.subscribe(), others.set.clone());
 
     let redis_threads = config.resp.as_ref().filter(|_| redis.is_some()).map(|resp| resp.threads);
     let mut ports = Vec::new();
@@ -463,7 +452,7 @@ async fn serve(
     tokio::spawn(second_signal.boxed());
     node.monitor().announce_shutdown();
     node.config().flush_clock_lag().await;
-    if let Some(member) = member {
+    if let Some(member) = set.driver() {
         member.hand_over().await;
     }
     tokio::task::spawn_blocking(move || (stop(ports), restarts)).await.map_err(|e| failed(e.into()))

@@ -45,7 +45,7 @@ use crate::{
         upgrade::FORMAT_MAX,
     },
     placement::{FIRST, Map, Placement, Slots},
-    replica_set::peer_server::Members,
+    replica_set::OwnSet,
 };
 
 /// The driver checks for work at least this often.
@@ -64,7 +64,7 @@ pub(super) const FROZEN_MAX: Duration = Duration::from_secs(4);
 /// If the system refuses a thread.
 pub(crate) fn start(
     node: &Arc<Node>,
-    members: Option<Arc<Members>>,
+    set: Arc<OwnSet>,
     key: Option<PeerKey>,
     join: Option<Address>,
     replace_after: Option<Duration>,
@@ -73,7 +73,7 @@ pub(crate) fn start(
     let (hints, said) = Hints::new();
     runtime.spawn(survey(node.clone(), Arc::new(Links::new(key.clone()))).boxed());
     let links = Arc::new(Links::new(key.clone()));
-    let mut cluster = Cluster::new(links, hints, node.clone(), members, runtime.handle().clone());
+    let mut cluster = Cluster::new(links, hints, node.clone(), set, runtime.handle().clone());
     cluster.overview_transport = Arc::new(Links::new(key));
     cluster.replace_after = replace_after;
     let cluster = Arc::new(cluster);
@@ -136,7 +136,7 @@ pub(super) async fn drive(cluster: Arc<Cluster>, join: Option<Address>) {
     let (mut sampled_at, mut copy_target) = (Instant::now(), None);
     loop {
         // In a replica set, `replica_set::driver` does this.
-        if cluster.members.is_none() && sampled_at.elapsed() >= SAMPLE_EVERY {
+        if cluster.set.members().is_none() && sampled_at.elapsed() >= SAMPLE_EVERY {
             sampled_at = Instant::now();
             cluster.node.sample_reads();
         }
@@ -243,7 +243,7 @@ impl Cluster {
             max_key: settings.max_key_bytes as u64,
             max_value: settings.max_value_bytes as u64,
             format_max: FORMAT_MAX,
-            is_lone: self.members.is_none()
+            is_lone: self.set.members().is_none()
                 && !self.node.topology().allows_unreplicated()
                 && self.node.topology().joined_placement().is_none(),
             incarnation: self.node.topology().authority().authority.own,

@@ -34,7 +34,7 @@ use crate::{
         upgrade::too_new,
     },
     placement::{FIRST, Map, Placement},
-    replica_set::{message, peer_server::Members},
+    replica_set::{OwnSet, message},
     sync::Mutex,
 };
 
@@ -47,7 +47,7 @@ const FORGET_POLL: Duration = Duration::from_millis(50);
 /// This node as a part of a cluster, or before it joins one.
 pub struct Cluster {
     pub(super) node: Arc<Node>,
-    pub(super) members: Option<Arc<Members>>,
+    pub(super) set: Arc<OwnSet>,
     pub(super) transport: Arc<dyn Transport>,
     /// The overview closes a connection after a short wait, which must not fail other requests.
     pub(super) overview_transport: Arc<dyn Transport>,
@@ -89,13 +89,13 @@ impl Cluster {
         transport: Arc<dyn Transport>,
         hints: Hints,
         node: Arc<Node>,
-        members: Option<Arc<Members>>,
+        set: Arc<OwnSet>,
         runtime: Handle,
     ) -> Cluster {
         let (news, export, setbacks, heard, attempts) = Default::default();
         Cluster {
             node,
-            members,
+            set,
             overview_transport: transport.clone(),
             transport,
             runtime,

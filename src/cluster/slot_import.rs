@@ -370,7 +370,7 @@ impl Cluster {
         if self.bug == Some(super::tests::Bug::NotNumbered) {
             return Ok(());
         }
-        if let Some(members) = &self.members {
+        if let Some(members) = self.set.members() {
             return members.own().number_above(lsn).await;
         }
         let engine = self.node.engine().clone();

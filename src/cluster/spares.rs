@@ -80,7 +80,7 @@ pub(super) async fn watch_spares(cluster: Arc<Cluster>) {
 impl Cluster {
     /// Replaces a member that has been silent for too long with a spare.
     pub(super) async fn replace_dead(self: &Arc<Self>, losses: &mut Losses) -> Result<()> {
-        let (Some(members), Some(after)) = (&self.members, self.replace_after) else { return Ok(()) };
+        let (Some(members), Some(after)) = (self.set.members(), self.replace_after) else { return Ok(()) };
         let silent = members.own().replaceable();
         losses.silent.retain(|name, _| silent.contains(name));
         for name in silent {

@@ -55,7 +55,7 @@ use crate::{
     error::{Code, Error, Result},
     net::{budget::Budget, listeners::Listeners, port::Port, tls::Tls, tunnel::Acceptor},
     node::Node,
-    replica_set::peer_server::Members,
+    replica_set::{OwnSet, peer_server::Members},
     replication::source::Source,
     service::Service,
     settings::HttpSettings,
@@ -71,7 +71,7 @@ pub(crate) struct App {
     bodies: Bodies,
     source: Arc<Source>,
     /// `None`: this node is not in a replica set.
-    members: Option<Arc<Members>>,
+    set: Arc<OwnSet>,
     cluster: Option<Arc<Cluster>>,
     /// `None`: this node does not serve the Redis protocol.
     tunnels: Option<Acceptor>,
@@ -83,8 +83,9 @@ type Shared = axum::extract::State<Arc<App>>;
 
 impl App {
     fn members(&self) -> Result<Arc<Members>> {
-        self.members
-            .clone()
+        self.set
+            .members()
+            .cloned()
             .ok_or_else(|| Error::new(Code::NoMember, "this node is not a member of a replica set"))
     }
 }
@@ -93,7 +94,7 @@ impl App {
 #[derive(Default)]
 pub struct Others {
     /// Answers members of the same replica set, if this node is in one.
-    pub members: Option<Arc<Members>>,
+    pub set: Arc<OwnSet>,
     /// Answers nodes of other sets.
     pub cluster: Option<Arc<Cluster>>,
     /// Takes the Redis clients that other members pass on.
@@ -112,12 +113,12 @@ pub fn serve(
     settings: HttpSettings,
     peer_key: Option<PeerKey>,
     tls: Option<Arc<Tls>>,
-    Others { members, cluster, tunnels }: Others,
+    Others { set, cluster, tunnels }: Others,
 ) -> Result<Port> {
     let failed = |e| Error::new(Code::Io, format!("cannot serve HTTP: {e}"));
     let budgets = (requests.clone(), Budget::new(settings.inflated_bytes_max));
     let app = Arc::new(App {
-        service: Service::new(node.clone(), members.clone(), budgets, settings.request_deadline),
+        service: Service::new(node.clone(), set.clone(), budgets, settings.request_deadline),
         edge: Edge::new(
             &settings,
             peer_key,
@@ -129,7 +130,7 @@ pub fn serve(
         open_streams: Arc::new(Semaphore::new(settings.connections_max.div_ceil(4))),
         settings: settings.clone(),
         node,
-        members,
+        set,
         cluster,
         tunnels,
     });

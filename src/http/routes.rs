@@ -119,7 +119,7 @@ routes! {
     [Cluster]
     GET "/cluster/overview", Report Here Reader Problem Peers replica_set::overview, [] [] [200 Overview], get_overview "Returns the verdict, the totals, every node and the running operations, on any topology." "curl localhost:8080/cluster/overview";
     GET "/cluster/status", Report Here Reader Compat Request replica_set::status, [] [] [200 ClusterStatus], get_cluster_status "Returns the members of the replica set, their state and lag, and whether writes can commit." "";
-    POST "/cluster/nodes", Arrange Here Admin Problem Export replica_set::add, [url replaces] [] [200 Added], add_node "Adds the node at `?url=`, in place of the node `&replaces=` or of one with the same name or address. The reply comes when it has the data." "";
+    POST "/cluster/nodes", Arrange Here Admin Problem Export replica_set::add, [url replaces] [] [200 Added], add_node "Adds the node at `?url=`, in place of the node `&replaces=` or of one with the same name or address. The reply comes when it has the data. With two addresses, a single node founds a replica set." "";
     DELETE "/cluster/nodes/{name}", Arrange Here Admin Problem Export replica_set::remove, [] [] [200 Removed], remove_node "Removes a node from the replica set." "";
     POST "/cluster/primary", Arrange Here Admin Problem Request replica_set::transfer, [name] [] [200 Transferred], transfer_primary "Makes the node `?name=` the primary, without losing writes." "";
     POST "/cluster/sets/{number}", Arrange Cluster Admin Problem Request cluster::weigh, [weight] [] [200 Weight], set_weight "Gives a set a share of the keys in proportion to `?weight=`. With 0, all its keys move to other sets." "";

@@ -273,6 +273,12 @@ impl ReplicatedLog {
         self.storage.engine.is_member()
     }
 
+    /// Waits until this node is in a replica set. A single node may found one.
+    pub(crate) async fn until_member(&self) {
+        // The sender lives in the node.
+        self.replication.failovers.subscribe().wait_for(|()| self.is_member()).await.ok();
+    }
+
     /// The replica set that this node is in, with the primary of this moment.
     pub(crate) fn replica_set(&self) -> ReplicaSet {
         let set = self.replication.set.read().clone();

@@ -47,7 +47,7 @@ use super::{
 use crate::{
     error::{Code, Error, Result},
     node::{
-        Node,
+        Node, Role,
         role::{Decision, Member, Membership},
     },
 };
@@ -76,18 +76,20 @@ pub(crate) struct Start {
     pub sentinel: Option<u16>,
     /// The values of `--redeliver`, which all members need.
     pub redeliver: Vec<String>,
+    /// Writes may ask for the level ONE.
+    pub allows_one: bool,
 }
 
 impl Start {
     /// A start with the default flags.
     pub(crate) fn new(hello: Hello, me: Member, founds: Option<BTreeMap<u64, Member>>) -> Start {
-        let (timing, peers, sentinel, redeliver) = Default::default();
-        Start { hello, me, founds, timing, peers, sentinel, redeliver }
+        let (timing, peers, sentinel, redeliver, allows_one) = Default::default();
+        Start { hello, me, founds, timing, peers, sentinel, redeliver, allows_one }
     }
 }
 
 impl Driver {
-    /// Starts the member. Its engine was opened as a replica, and has not followed a primary yet.
+    /// Starts the member. Its engine was opened as a replica and has not followed a primary yet, or is a primary that founds the set.
     ///
     /// # Errors
     /// If the ledger cannot be read, or does not fit the data.
@@ -103,10 +105,13 @@ impl Driver {
     /// Starts the member with an open ledger, on any network.
     pub(super) fn start_on(
         node: &Arc<Node>,
-        Start { hello, me, founds, timing, peers, sentinel, redeliver }: Start,
+        Start { hello, me, founds, timing, peers, sentinel, redeliver, allows_one }: Start,
         ledger: (impl ledger::Ledger, Found),
         network: Arc<dyn Network>,
     ) -> io::Result<Driver> {
+        if allows_one {
+            node.log().replication().leader_lease().allow_one();
+        }
         // An empty directory is incomplete until it has copied the data.
         node.log().replication().set_complete(hello.has_data || founds.is_some());
         node.topology().load_recovery_plan().map_err(|error| io::Error::other(error.detail().to_owned()))?;
@@ -114,7 +119,9 @@ impl Driver {
         let runtime = executor.handle();
         let (proposer, proposed) = Proposer::new(node.log().replication().leader_lease().clone());
         let proposer = Arc::new(proposer);
-        node.engine().join(proposer.clone());
+        if node.log().role() == Role::Replica {
+            node.engine().join(proposer.clone());
+        }
         let data = Arc::new(EngineData::new(node.clone(), proposer.clone()));
         let links = Arc::new(Links::new(network, data.clone(), timing));
         let mut founded = founds.unwrap_or_default();
@@ -178,8 +185,6 @@ impl Driver {
         Ok(Driver { handlers, conductor, executor })
     }
 
-    /// Exposes the member's internal state to tests.
-    #[cfg(test)]
     pub(super) fn inner(&self) -> &PeerHandlers {
         &self.handlers
     }
@@ -298,6 +303,10 @@ async fn next_proposal(
 /// Invites the other members, and then looks after all new ones.
 async fn welcome(handlers: Arc<PeerHandlers>, invited: BTreeMap<u64, Member>) {
     let (mut told, mut is_first) = (String::new(), true);
+    // Until then a founder's writes bypass Raft.
+    while !handlers.node.log().is_member() {
+        sleep(STEP_DOWN_POLL).await;
+    }
     while !invited.is_empty()
         && let Err(why) = invite(&handlers, &invited).await
     {

@@ -43,6 +43,7 @@ mod upgrade;
 mod warmth;
 mod zones;
 
+pub use self::membership::founding::OwnSet;
 pub(crate) use self::{
     membership::{bootstrap, recover},
     transport::{link, message, peer_server},

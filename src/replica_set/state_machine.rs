@@ -25,7 +25,7 @@ use super::{
     timing::{ABANDON_REPLIES_AFTER, COPY_STALLED_AFTER, ENGINE_POLL, STEP_DOWN_POLL, tick},
 };
 use crate::{
-    node::{Node, replication::Order, role::Member, run_blocking},
+    node::{Node, Role, replication::Order, role::Member, run_blocking},
     sync::Mutex,
 };
 
@@ -62,10 +62,11 @@ impl EngineData {
     pub(super) fn new(node: Arc<Node>, proposer: Arc<Proposer>) -> EngineData {
         EngineData {
             apply_lag: ApplyLag::new(node.engine().clone()),
+            // A primary that founds a set has the time of its data.
+            knows_time: AtomicBool::new(node.log().role() == Role::Primary),
             node,
             proposer,
             changing: Mutex::default(),
-            knows_time: AtomicBool::new(false),
             applying: Meter::default(),
             lacks_room: AtomicBool::new(false),
             stalled: Mutex::default(),
@@ -151,6 +152,9 @@ impl EngineData {
         // The new primary must not evict by a limit or a policy that the set has replaced.
         self.node.live().apply_settings().ok();
         self.proposer.take(term);
+        if !self.node.log().is_member() {
+            return self.node.engine().found(self.proposer.clone()).inspect_err(|_| self.proposer.leave());
+        }
         self.node
             .engine()
             .lead(base.max(self.node.topology().term_base()) + term)
@@ -217,6 +221,10 @@ impl EngineData {
                 None => thread::sleep(STEP_DOWN_POLL),
             }
         };
+        // A primary that founds a set goes on writing until its election.
+        if !self.node.log().is_member() {
+            return Ok(());
+        }
         #[cfg(test)]
         if self.keeps_index.load(Ordering::Relaxed) {
             self.node.engine().demote().ok();

@@ -105,7 +105,10 @@ impl Server {
             settings,
             key.map(peer_key),
             tls,
-            http::Others { members: members.clone(), ..Default::default() },
+            http::Others {
+                set: members.clone().map(super::OwnSet::answering).unwrap_or_default().into(),
+                ..Default::default()
+            },
         )
         .unwrap();
         Server { port, members }

@@ -161,7 +161,7 @@ impl Service {
         let stats = self.node.storage().stats();
         let lsn = if self.needs_no_quorum(cx) { stats.appended } else { stats.durable };
         reply.insert(COVERED_BY, HeaderValue::from(lsn.0));
-        self.members.iter().for_each(|members| members.own().announce_commit());
+        self.set.members().iter().for_each(|members| members.own().announce_commit());
     }
 
     /// Whether the node accepts a connection, if this request needs one. A body is streamed, so it cannot be sent twice.

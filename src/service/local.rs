@@ -76,7 +76,7 @@ impl Service {
             node.log().refuse_if_removed()?;
         }
         Admission::check(admission)?;
-        let consistency = ConsistencyBarrier::begin(self.members.as_deref(), cx)?;
+        let consistency = ConsistencyBarrier::begin(self.set.members().map(|members| &**members), cx)?;
         let committed = pin!(async {
             let pending = poll_fn(|task| {
                 // A panic fails one request, not its connection.

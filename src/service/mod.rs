@@ -34,13 +34,13 @@ use std::{
 
 use tokio::sync::Semaphore;
 
-use crate::{net::budget::Budget, node::Node, replica_set::peer_server::Members};
+use crate::{net::budget::Budget, node::Node, replica_set::OwnSet};
 
 /// The state that the requests of all protocols share.
 pub(crate) struct Service {
     node: Arc<Node>,
     /// `None`: this node is not in a replica set.
-    members: Option<Arc<Members>>,
+    set: Arc<OwnSet>,
     /// Memory for large requests.
     requests: Arc<Budget>,
     /// Memory for decompressed values and pages: they are not shared with the cache, and a client may read one many times at once.
@@ -58,12 +58,12 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) fn new(
         node: Arc<Node>,
-        members: Option<Arc<Members>>,
+        set: Arc<OwnSet>,
         (requests, inflated): (Arc<Budget>, Budget),
         timeout: Duration,
     ) -> Service {
         let watches = Arc::new(Semaphore::new(watch::WATCHES_MAX));
         let (clients, next_node, hot_copies) = Default::default();
-        Service { node, members, requests, inflated, timeout, clients, watches, next_node, hot_copies }
+        Service { node, set, requests, inflated, timeout, clients, watches, next_node, hot_copies }
     }
 }

@@ -5,7 +5,7 @@ use hyper::Method;
 
 use super::{
     members::change,
-    node::{ask, read},
+    node::{ask, ask_status, read},
     waiting::with_progress,
     zone_commands,
 };
@@ -168,9 +168,21 @@ pub(crate) fn upgrade(node: &Address, version: u16) -> Result<String> {
 ///
 /// # Errors
 /// As [`status`].
-pub(crate) fn add(node: &Address, new: &Address) -> Result<String> {
-    let status = change(node, Some(new), None)?;
-    Ok(format!("{new} is a member of the replica set now: it has all data, and {}\n", vote_of(&status, new)))
+pub(crate) fn add(node: &Address, new: &[Address]) -> Result<String> {
+    if !ask_status(node)?.replica_set {
+        let target =
+            format!("/cluster/nodes?url={}", Vec::from_iter(new.iter().map(Address::to_string)).join(","));
+        with_progress(node, || ask(node, Method::POST, &target, None))?;
+        return Ok(format!("{node} is in a replica set now, and all its members have the data\n"));
+    }
+    let add = |new| {
+        let status = change(node, Some(new), None)?;
+        Ok(format!(
+            "{new} is a member of the replica set now: it has all data, and {}\n",
+            vote_of(&status, new)
+        ))
+    };
+    new.iter().map(add).collect()
 }
 
 /// Puts a new node in the place of the one with this name.

@@ -2,7 +2,11 @@
 
 use std::{fs, os::unix::fs::symlink, process::Command};
 
-use crate::support::{Cluster, Node, ReplyExt, Site, endpoint::ONE, wait::wait_for};
+use crate::support::{
+    Cluster, Node, ReplyExt, Security, Site, Writer, budget,
+    endpoint::ONE,
+    wait::{eventually, wait_for},
+};
 
 /// The command of a node without its `--data-dir`.
 fn in_default_directory(node: &Node) -> Command {
@@ -69,4 +73,96 @@ fn a_founder_gives_a_copy_to_the_second_node_and_names_the_third_if_that_dies_at
     set[2].serve();
     wait_for_copy(&set[2]);
     set[0].wait_status("a whole set", |status| status["verdict"]["survives_failures"] == 1);
+}
+
+/// Starts a node that waits for `single` to found a set.
+fn waiting_for(single: &Node, mut node: Node) -> Node {
+    node.kill();
+    node.set_flags(&["--peers", &single.url()]).spawn();
+    node.says("`cluster add NODE NODE`");
+    node
+}
+
+#[test]
+fn a_running_node_founds_a_set_with_its_read_replica_and_no_request_fails() {
+    budget::reserve(3);
+    let site = Site::with(Security::TlsAndKeys);
+    let mut single = site.start("single", &["--resp-threads=8", "--http-threads=8"]);
+    single.put("old", b"kept");
+    let replica = single.start_replica(&[]);
+    wait_for_copy(&replica);
+    let others = [replica, site.node("empty", &[])].map(|node| waiting_for(&single, node));
+
+    let (writer, mut redis) =
+        (Writer::start("load", [(); 4].map(|()| single.client()), &[], 80), single.connect());
+    writer.load.wait_for_more(20);
+    let counted = std::thread::scope(|scope| {
+        let adding =
+            scope.spawn(|| single.run(&format!("cluster add {} {}", others[0].url(), others[1].url())));
+        let mut count = 0;
+        while !adding.is_finished() {
+            count += 1;
+            assert_eq!(redis.say("INCR count").int(), count);
+            assert_eq!(single.get("old"), Some(b"kept".to_vec()));
+        }
+        adding.join().unwrap().is(0, &["is in a replica set now"]);
+        count
+    });
+    writer.load.wait_for_more(20);
+    let book = writer.finish();
+    assert_eq!((book.refused, book.present().len()), (0, book.acknowledged.len()));
+    assert_eq!(single.put("new", b"1").header("emberkeep-acks"), Some("2/3"));
+    assert!(!others[0].output().contains("after=0 "), "the replica has kept its data");
+
+    single.kill();
+    eventually(|| others[0].try_put("after", b"1"));
+    book.verify(others[1].at, &[]);
+    assert_eq!(others[1].get("count"), Some(counted.to_string().into_bytes()));
+    single.serve();
+    eventually(|| single.get("after").is_some());
+}
+
+#[test]
+fn a_node_that_cannot_found_a_set_with_these_nodes_stays_single() {
+    budget::reserve(4);
+    let site = Site::new();
+    let (mut single, other) = (site.start("single", &[]), site.start("other", &[]));
+    other.put("old", b"kept");
+    let foreign = other.start_replica(&[]);
+    wait_for_copy(&foreign);
+    let [empty, mut foreign] = [site.node("empty", &[]), foreign].map(|node| waiting_for(&single, node));
+    for (nodes, why) in [
+        (&[&empty][..], "name two nodes"),
+        (&[&empty, &empty], "name two nodes"),
+        (&[&empty, &other], "must run with --peers"),
+        (&[&empty, &foreign], "has followed other data"),
+        (&[&empty, &single], "has data"),
+    ] {
+        let urls = Vec::from_iter(nodes.iter().map(|node| node.url())).join(" ");
+        single.run(&format!("cluster add {urls}")).is(2, &[why]);
+    }
+    single.restart();
+    assert_eq!(single.put("key", b"1").header("emberkeep-acks"), None);
+    foreign.set_flags(&["--replica-of", &other.url()]).restart();
+    other.put("later", b"1");
+    eventually(|| foreign.get("later").is_some());
+}
+
+#[test]
+fn a_set_of_a_cluster_that_is_killed_while_it_grows_continues_after_a_restart() {
+    budget::reserve(4);
+    let mut live = Cluster::of(&[1, 1], &[]);
+    let (key, site) = (live.key_of_set(2), live.site.clone());
+    let others = ["a", "b"].map(|name| waiting_for(&live[1], site.node(name, &[])));
+    let line = format!("cluster add {} {} --url {}", others[0].url(), others[1].url(), live[1].url());
+    let mut adding = site.tool(&line).spawn().unwrap();
+    eventually(|| {
+        fs::read_to_string(live[1].data_dir.join("ROLE")).is_ok_and(|role| role.contains("founder"))
+    });
+    live[1].kill();
+    adding.wait().unwrap();
+    live[1].serve();
+    live[0].wait_status("three nodes", |status| status["cluster"]["sets"][1]["nodes"][2].is_object());
+    eventually(|| live[0].try_put(&key, b"1") && others.iter().all(|node| node.is_ready()));
+    eventually(|| others[0].get(&key) == Some(b"1".to_vec()));
 }

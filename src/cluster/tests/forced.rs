@@ -65,7 +65,7 @@ pub(super) enum Step {
     /// Runs a command on the first set, which is at this machine.
     Forget(usize, u16),
     Weigh(usize, u16, u32),
-    /// Delays the requests that complete or cancel a move, and waits until this machine has frozen its slots.
+    /// Drains the set at this machine until it has frozen slots, and delays the requests that complete or cancel that move.
     HoldMove(usize),
     LoseRefusals,
     /// Ends the two steps above.
@@ -265,8 +265,12 @@ impl Run {
             }
             Step::HoldMove(at) => {
                 world.state().holds = Some(|asked| matches!(asked, Request::Complete(_) | Request::End(_)));
-                let is_frozen =
-                    || node(at).unwrap().topology().placement().is_some_and(|own| !own.frozen.is_empty());
+                world.running(0).unwrap().0.weigh(at as u16 + 1, 0).await.unwrap();
+                // The first set completes its own moves without a request.
+                let is_frozen = || {
+                    let own = node(at).unwrap().topology().placement().unwrap();
+                    own.frozen.iter().any(|id| own.map.moves[id].to != FIRST)
+                };
                 until(EXPECTED_WITHIN, "the freeze", is_frozen).await?;
                 sleep(WRITE_EVERY).await;
                 world.state().holds = Some(|asked| {

@@ -34,9 +34,8 @@ const REFUSED_COPY: [Step; 5] = [Restore(3, 1), Cut(3, 1), Attach(3, Done), Wait
 /// The news of a copy that waits for its grant would reach the original.
 const WAITING_COPY: [Step; 8] =
     [Restore(3, 1), Isolate(3), Attach(3, Done), Heal, Cut(3, 0), Wait(3), Serves(1), Heal];
-const MISSED_FREEZE: [Step; 10] = [
+const MISSED_FREEZE: [Step; 9] = [
     Replica(3, 1),
-    Weigh(0, 2, 0),
     Cut(3, 1),
     HoldMove(1),
     Kill(1),
@@ -133,12 +132,7 @@ schedules! {
 fn the_schedules_find_planted_bugs() {
     for (bug, sets, steps, expected) in [
         (Bug::ForgottenRefusal, 2, &LOST_REFUSAL[..], Symptom::LostWrite),
-        (
-            Bug::EarlyAnnouncement,
-            2,
-            &[&WAITING_COPY[..6], &[Heal, Cut(3, 0), Kill(3), Move(3, 5)]].concat(),
-            Symptom::NoWriter,
-        ),
+        (Bug::EarlyAnnouncement, 2, &REFUSED_COPY, Symptom::NoWriter),
         (Bug::KeptMove, 3, &MISSED_FREEZE, Symptom::LostWrite),
     ] {
         let found = run(sets, steps, 0, Some(bug));

@@ -243,8 +243,13 @@ impl World {
         }
         let [is_alive, is_serving] = [true, false].map(|is| Arc::new(AtomicBool::new(is)));
         let wire = Wire { from: at, is_alive: is_alive.clone(), world: self.clone() };
-        let mut cluster =
-            Cluster::new(Arc::new(wire.clone()), Hints::new().0, node.clone(), None, Handle::current());
+        let mut cluster = Cluster::new(
+            Arc::new(wire.clone()),
+            Hints::new().0,
+            node.clone(),
+            Arc::default(),
+            Handle::current(),
+        );
         cluster.bug = self.bug;
         let cluster = Arc::new(cluster);
         node.topology().consult(Arc::<Cluster>::downgrade(&cluster));

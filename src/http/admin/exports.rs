@@ -81,7 +81,7 @@ pub(crate) async fn save(State(app): Shared, request: Request) -> Result<Respons
 pub(crate) async fn load(State(app): Shared, request: Request) -> Result<Pending<Response>> {
     let named = named_file(&app, request).await?;
     let name = ExportName::parse(named.as_deref().unwrap_or(NAME_DEFAULT))?;
-    if let Some(members) = &app.members {
+    if let Some(members) = app.set.members() {
         members.own().check_export(name.clone(), named.is_none()).await?;
     }
     let loaded = app.node.load(name).await?;

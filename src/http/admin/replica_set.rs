@@ -69,7 +69,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     if !wants_only_map {
         app.node.topology().until_surveyed().await;
     }
-    let set = match (&app.members, app.node.topology().placement()) {
+    let set = match (app.set.members(), app.node.topology().placement()) {
         (Some(members), _) => members.own().status().await,
         (None, Some(_)) => json!({}),
         // The Rust client takes the refusal as the sign to keep the address that it was given, which may be that of a proxy.
@@ -86,7 +86,7 @@ pub(crate) async fn status(State(app): Shared, request: Request) -> Result<Respo
     let status = ClusterStatus {
         set,
         own_name: app.node.log().name(),
-        replica_set: app.members.is_some(),
+        replica_set: app.set.members().is_some(),
         verdict: Some(AnyVerdict::Known(app.node.monitor().verdict())),
         operations: Some(app.node.monitor().all_operations()),
         format_version: Some(app.node.config().format_version()),
@@ -161,10 +161,25 @@ pub(crate) async fn add(State(app): Shared, request: Request) -> Result<Response
     let url = query.text("url")?.ok_or_else(|| {
         Error::invalid("the parameter url is missing: it is the address of the node to add")
     })?;
-    let address = url.parse().map_err(Error::invalid)?;
+    let nodes: Vec<Address> =
+        url.split(',').map(str::parse).collect::<std::result::Result<_, _>>().map_err(Error::invalid)?;
     let replaces = query.text("replaces")?.map(str::to_owned);
-    let members = app.members()?;
-    to_the_end(async move { members.own().add(address, replaces).await }).await?;
+    if replaces.is_some() && nodes.len() > 1 {
+        return Err(Error::invalid("one node replaces another: name one in the parameter url").into());
+    }
+    if app.set.members().is_none() && replaces.is_none() {
+        let (set, node) = (app.set.clone(), app.node.clone());
+        to_the_end(async move { set.found(&node, &nodes).await }).await?;
+    } else {
+        let members = app.members()?;
+        to_the_end(async move {
+            for node in nodes {
+                members.own().add(node, replaces.clone()).await?;
+            }
+            Ok(())
+        })
+        .await?;
+    }
     Ok(json_reply(Added { added: url }))
 }
 

@@ -54,8 +54,10 @@ fn zone_of(query: &Query) -> Result<String> {
 
 fn cluster_of(app: &App) -> Result<Arc<Cluster>> {
     app.node.topology().refuse_detached("it has no part in the zones")?;
-    let cluster =
-        app.cluster.clone().filter(|_| app.members.is_some() || app.node.topology().placement().is_some());
+    let cluster = app
+        .cluster
+        .clone()
+        .filter(|_| app.set.members().is_some() || app.node.topology().placement().is_some());
     Ok(cluster.ok_or_else(|| {
         Error::new(Code::NoMember, "zones need a replica set: start the nodes with --peers")
     })?)

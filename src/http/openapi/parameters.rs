@@ -39,7 +39,7 @@ pub(super) fn all() -> Value {
         ("file", query("file", text(), "The name of the export file.")),
         ("verbose", query("verbose", text(), "Lists each check.")),
         ("wait", query("wait", json!({ "type": "boolean", "const": true }), "The reply comes when the snapshot is complete.")),
-        ("url", required("url", text(), "The address of the node.")),
+        ("url", required("url", text(), "The address of the node, or of several with commas between them.")),
         ("replaces", query("replaces", text(), "The name of the node that it replaces.")),
         ("name", required("name", text(), "The name of the node.")),
         ("format_to", query("to", json!({ "type": "integer", "minimum": 2, "maximum": 5, "default": 5 }), "The format version.")),

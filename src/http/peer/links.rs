@@ -53,7 +53,10 @@ pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result
 
 pub(crate) async fn hello(State(app): Shared, request: Request) -> Result<Response> {
     note_caller(app.node.topology().greeting(), request.uri(), &remote_host(&request))?;
-    greet(app.node.topology().greeting(), "this node was not started with --peers")
+    greet(
+        app.node.topology().greeting(),
+        "this node is in no replica set: `cluster add NODE NODE` on it founds one",
+    )
 }
 
 /// Records the address of the node that sends a greeting. `host`: the source address of its connection.

@@ -220,6 +220,9 @@ impl LiveSettings {
         let mut settled = None;
         loop {
             tokio::time::sleep(KEEP_EVERY).await;
+            if self.log.is_member() {
+                return;
+            }
             let inputs = (self.inputs(), self.log.role());
             if settled.as_ref() != Some(&inputs) {
                 settled = self.settle(Values::default()).await.or_else(accept_excess).ok().map(|()| inputs);

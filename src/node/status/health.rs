@@ -102,9 +102,9 @@ impl HealthMonitor {
         Health { status, checks }
     }
 
-    /// Notices a hung disk outside a replica set, whose members time their own writes. Never returns.
+    /// Notices a hung disk outside a replica set, whose members time their own writes.
     pub(crate) async fn watch_disk(self: Arc<Self>) {
-        loop {
+        while !self.log.is_member() {
             sleep(CHECK_DISK_EVERY).await;
             // Requests no sync that the fsync mode would not make.
             let level = if self.storage.commit_level() == Level::Disk { Level::Disk } else { Level::Os };

@@ -166,7 +166,9 @@ impl Topology {
 
     /// A single node follows its successor. A member restarts as a detached copy.
     fn stop_for(&self, news: &News) -> Result<()> {
-        let holder = news.holder().filter(|_| !self.log.is_member());
+        // A founder is a member before its engine is one.
+        let is_member = self.log.is_member() || self.decision().is_ok_and(|it| it.membership.is_some());
+        let holder = news.holder().filter(|_| !is_member);
         tracing::warn!(
             "{} has replaced this server, which takes no more writes, incarnation={}",
             news.holder().map_or_else(|| "another node".to_owned(), |holder| holder.to_string()),

@@ -48,6 +48,10 @@ impl Greeting {
         self.zone.get()
     }
 
+    pub(crate) fn clear(&self) {
+        self.text.lock().clear();
+    }
+
     /// Copies the text of another greeting.
     pub fn copy(&self, other: &Greeting) {
         *self.text.lock() = other.text();

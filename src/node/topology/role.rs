@@ -267,7 +267,8 @@ impl Topology {
         Decision::load(&*self.storage.vfs, self.storage.data_dir())
     }
 
-    fn decide(&self, decision: Decision) -> Result<()> {
+    /// Replaces the decision in the file `ROLE`.
+    pub(crate) fn decide(&self, decision: Decision) -> Result<()> {
         let _turn = self.deciding.lock();
         save(&decision, &self.known(), &*self.storage.vfs, self.storage.data_dir())?;
         self.expect_incarnation(decision.forced);
@@ -313,6 +314,29 @@ impl Topology {
         if decision == before { Ok(()) } else { decision.save(&*self.storage.vfs, self.storage.data_dir()) }
     }
 
+    /// Keeps this single primary in its role, until the caller has made it the founder of a replica set.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if it is no such node, or is busy; `Moving` if it is fenced; `NoMember` for a detached copy.
+    pub(crate) fn turn_to_found(&self) -> Result<tokio::sync::MutexGuard<'_, ()>> {
+        self.refuse_fixed_role()?;
+        self.refuse_fenced()?;
+        // A move may raise the term, which the founder must keep.
+        let is_moving =
+            self.placement().is_some_and(|placement| placement.is_changing() || placement.is_awaited());
+        let is_ready = self.log.role() == Role::Primary && !is_moving && !self.lacks_incarnation();
+        let busy = || {
+            Error::invalid(
+                "only a primary founds a replica set, and not while its role or its slots change: retry",
+            )
+        };
+        self.promotion.try_lock().ok().filter(|_| is_ready).ok_or_else(busy)
+    }
+
+    fn lacks_incarnation(&self) -> bool {
+        self.is_replaced() || *self.forced.lock() > self.authority().authority.own
+    }
+
     /// Call this after starting as a primary.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
         self.expect_incarnation(self.decision()?.forced);
@@ -329,7 +353,7 @@ impl Topology {
         // Otherwise two nodes that follow each other would each hand over to the other.
         let _turn =
             self.promotion.try_lock().map_err(|_| Error::invalid("this node is being promoted too"))?;
-        if self.is_replaced() || *self.forced.lock() > self.authority().authority.own {
+        if self.lacks_incarnation() {
             return Err(Error::invalid("the log of this node lacks the latest incarnation of its set"));
         }
         let yielded = self.last_run();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use emberkeep_client::internal::Address;
+use emberkeep_storage::internal::Position;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
-    node::{joins::Join, operations::UNDO_AFTER, role::Member},
+    node::{Node, joins::Join, operations::UNDO_AFTER, replication::show_id, role::Member},
     placement::zone_policy::VOTERS_MIN,
     replica_set::{
         handlers::{PeerHandlers, unable},
@@ -48,10 +49,8 @@ impl PeerHandlers {
         let own = self.consensus.members().remove(&self.consensus.id());
         let own =
             own.and_then(|own| own.http.parse().ok()).map_or_else(String::new, |own: Address| own.to_name());
-        let Hello { id, name, resp, .. } = self.identify(address, &own, replaces).await?;
-        let resp = resp.and_then(|resp| Address::named(&resp, address.host()).ok());
-        let (http, base) = (address.to_string(), self.consensus.base());
-        let member = Member { name, http, resp: resp.map(|resp| resp.authority()), base };
+        let hello = self.identify(address, &own, replaces).await?;
+        let (id, member) = (hello.id, Member { base: self.consensus.base(), ..hello.member_at(address) });
         if let Some(known) = self.consensus.members().get(&id).filter(|known| known.http != member.http) {
             self.readdress(id, known, address).await?;
         }
@@ -93,7 +92,7 @@ impl PeerHandlers {
         }
     }
 
-    async fn until_following(&self, id: u64, member: &Member) -> Result<()> {
+    pub(super) async fn until_following(&self, id: u64, member: &Member) -> Result<()> {
         let mut heard_at = Instant::now();
         while !self.consensus.follows(id) {
             if self.consensus.answers(id) && !self.facts().is_broken(id) {
@@ -128,11 +127,10 @@ impl PeerHandlers {
             let is_shared =
                 |(id, its): (&u64, &Member)| members.get(id).is_some_and(|own| own.base == its.base);
             let was_here = hello.set.iter().flat_map(|set| &set.members).any(is_shared);
-            if !was_here && (hello.has_data || hello.set.is_some()) {
-                let what = "has data or is in a set already: start it with an empty directory";
-                return Err(Error::invalid(format!("{address} {what}")));
+            if !was_here {
+                check_data(&self.node, &hello, address)?;
             }
-            self.check_limits(&hello, address)?;
+            check_limits(&self.node, self.consensus.id(), &hello, address)?;
             let http = address.to_string();
             // Another node may have the address of a former spare by now.
             let is_spare = matches!(replaces, Replaces::Dead(_))
@@ -150,17 +148,6 @@ impl PeerHandlers {
             }
             sleep(BOOTSTRAP_PAUSE).await;
         }
-    }
-
-    fn check_limits(&self, hello: &Hello, address: &Address) -> Result<()> {
-        let (flags, in_force) = (Limits::of_flags(&self.node), Limits::to_hold(&self.node));
-        let refusal =
-            |limits| Hello { id: self.consensus.id(), limits, ..Hello::default() }.refusal(hello, address);
-        let too_small =
-            hello.limits.refusal(in_force).filter(|_| flags.is_derived || hello.limits.is_derived);
-        let why =
-            refusal(flags).and(refusal(in_force)).or(too_small.map(|why| format!("{address} says: {why}")));
-        why.map_or(Ok(()), |why| Err(Error::invalid(why)))
     }
 
     /// Plans the join for a request. A repeated request continues the running join.
@@ -269,4 +256,31 @@ impl PeerHandlers {
             |_| unable(format!("{address} is a member, but does not answer as one, old={}", known.http));
         timeout(ADDRESS_ADOPTED_WITHIN, adopted).await.map_err(late)
     }
+}
+
+/// Refuses a new node with data, unless it is a read replica whose log is a prefix of this node's.
+pub(super) fn check_data(node: &Node, hello: &Hello, address: &Address) -> Result<()> {
+    let is_prefix = |(data_set, end): &(String, String)| {
+        let is_in_history = |end: Position| {
+            node.engine().runs().iter().any(|(run, last)| *run == end.run && end.lsn <= *last)
+        };
+        node.engine().data_set().is_ok_and(|own| show_id(own.id) == *data_set)
+            && end.parse().is_ok_and(is_in_history)
+    };
+    let what = match &hello.copied {
+        None if !hello.has_data && hello.set.is_none() => return Ok(()),
+        Some(copied) if hello.set.is_none() && is_prefix(copied) => return Ok(()),
+        Some(_) => "has followed other data than that of this node",
+        None => "has data or is in a set already",
+    };
+    Err(Error::invalid(format!("{address} {what}: start it with an empty directory")))
+}
+
+/// Refuses a new node whose limits do not fit those of the member `own`.
+pub(super) fn check_limits(node: &Node, own: u64, hello: &Hello, address: &Address) -> Result<()> {
+    let (flags, in_force) = (Limits::of_flags(node), Limits::to_hold(node));
+    let refusal = |limits| Hello { id: own, limits, ..Hello::default() }.refusal(hello, address);
+    let too_small = hello.limits.refusal(in_force).filter(|_| flags.is_derived || hello.limits.is_derived);
+    let why = refusal(flags).and(refusal(in_force)).or(too_small.map(|why| format!("{address} says: {why}")));
+    why.map_or(Ok(()), |why| Err(Error::invalid(why)))
 }

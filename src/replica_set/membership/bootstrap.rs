@@ -46,6 +46,9 @@ pub(crate) struct Hello {
     pub resp: Option<String>,
     /// An engine has opened its directory before, other than in an unfinished first startup of this set. It may have no entries.
     pub has_data: bool,
+    /// The data set and the end of the log of a former read replica. It joins only a set with that data, and founds none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied: Option<(String, String)>,
     /// Each member may become the primary, so all need the same. The memory may differ slightly.
     #[serde(default)]
     pub limits: Limits,
@@ -58,7 +61,20 @@ pub(crate) struct Hello {
 impl Hello {
     /// Whether the set lists this node. An earlier release may list one without a disk, which must not count for its quorum.
     fn belongs_to(&self, set: &Formed) -> bool {
-        set.members.contains_key(&self.id) && is_memory_only(self.id) == is_memory_only(set.founder)
+        set.members.contains_key(&self.id)
+            && is_memory_only(self.id) == is_memory_only(set.founder)
+            && (self.copied.is_none() || set.founder != self.id)
+    }
+
+    /// This node as a member that the others reach at `http`.
+    pub(super) fn member_at(&self, http: &Address) -> Member {
+        let resp = self.resp.as_ref().and_then(|resp| Address::named(resp, http.host()).ok());
+        Member {
+            name: self.name.clone(),
+            http: http.to_string(),
+            resp: resp.map(|resp| resp.authority()),
+            base: 0,
+        }
     }
 
     /// Why this node and the one at this address cannot be in the same set.
@@ -210,6 +226,12 @@ fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Re
     if let Some(differs) = others.values().find_map(|(address, hello)| own.refusal(hello, address)) {
         return Ok(Err(differs));
     }
+    if hellos().any(|hello| hello.copied.is_some()) {
+        return Ok(Err(
+            "a read replica founds no set: name its primary in --peers, and run `cluster add` there"
+                .to_owned(),
+        ));
+    }
     if hellos().filter(|hello| hello.has_data).count() > 1 {
         let what = "more than one node was in use before, and only one can keep its data: empty the data directories of the others";
         return Ok(Err(what.to_owned()));
@@ -217,13 +239,8 @@ fn judge(own: &Hello, answers: &[(Address, Result<Hello, String>)]) -> Result<Re
     let founder = hellos().min_by_key(|hello| (!hello.has_data, &hello.name)).expect("it has this node").id;
     // Where the others reach this node.
     let own_address = others.values().find_map(|(_, hello)| hello.sees.get(&own.id)).expect("they see it");
-    let member = |hello: &Hello, http: &Address| {
-        let resp = hello.resp.as_ref().and_then(|resp| Address::named(resp, http.host()).ok());
-        let resp = resp.map(|resp| resp.authority());
-        (hello.id, Member { name: hello.name.clone(), http: http.to_string(), resp, base: 0 })
-    };
-    let members = others.values().map(|(address, hello)| member(hello, address));
-    let members = members.chain([member(own, own_address)]).collect();
+    let members = others.values().copied().chain([(own_address, own)]);
+    let members = members.map(|(address, hello)| (hello.id, hello.member_at(address))).collect();
     Ok(Ok(Formed { members, founder }))
 }
 

@@ -3,6 +3,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `bootstrap` | how nodes that were started with `--peers` find each other |
+//! | `founding` | how a running single node founds a set with them |
 //! | `changes` | hands the lead over, and removes a member |
 //! | `admission` | whether a node may join, and whom it replaces |
 //! | `newcomers`, `joining`, `catch_up` | take it to its vote, or drop it if it makes no progress |
@@ -16,6 +17,7 @@ mod admission;
 pub(crate) mod bootstrap;
 mod catch_up;
 pub(super) mod changes;
+pub(super) mod founding;
 pub(crate) mod healing;
 pub(crate) mod identity;
 pub(super) mod joining;

@@ -19,11 +19,13 @@ use crate::{
 /// The interval between two checks of the members.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Publishes each change of the members. Returns if this node is in no replica set.
+/// Publishes each change of the members. Never returns.
 pub(crate) async fn publish_primaries(shared: &Shared) {
     let (leader_lease, mut last, mut ended) = (shared.node.log().replication().leader_lease(), None, 0);
     let mut failovers = shared.node.log().replication().failovers.subscribe();
-    while shared.node.log().is_member() {
+    shared.node.log().until_member().await;
+    shared.hub.guard_sentinel();
+    loop {
         let set = shared.node.log().replica_set();
         let has_stepped_down = std::mem::replace(&mut ended, leader_lease.ended()) != ended;
         if has_stepped_down && !shared.is_sentinel {

@@ -7,7 +7,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -137,7 +137,7 @@ pub(crate) struct Hub {
     state: Mutex<State>,
     monitors: AtomicUsize,
     /// Only this node publishes on the channels of Sentinel.
-    guards_sentinel: bool,
+    guards_sentinel: AtomicBool,
 }
 
 type Subscribers = HashMap<u64, Mailbox>;
@@ -192,7 +192,12 @@ impl State {
 
 impl Hub {
     pub(crate) fn new(guards_sentinel: bool) -> Hub {
-        Hub { guards_sentinel, ..Hub::default() }
+        Hub { guards_sentinel: guards_sentinel.into(), ..Hub::default() }
+    }
+
+    /// Call this when the node has become a member of a replica set.
+    pub(super) fn guard_sentinel(&self) {
+        self.guards_sentinel.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn subscribe(&self, kind: Kind, name: &[u8], mailbox: Mailbox) {
@@ -301,7 +306,11 @@ impl Hub {
 impl Deliver for Hub {
     /// A set of one node, or an earlier release, lets its clients publish on the channels of Sentinel.
     fn deliver(&self, message: &Message) -> usize {
-        if self.guards_sentinel && is_of_sentinel(&message.channel) { 0 } else { self.announce(message) }
+        if self.guards_sentinel.load(Ordering::Relaxed) && is_of_sentinel(&message.channel) {
+            0
+        } else {
+            self.announce(message)
+        }
     }
 
     /// This node makes the messages of Sentinel and the invalidations itself.

@@ -33,6 +33,18 @@ impl Wal {
         self.shared.agreement.set(agreement).expect("a log is joined once");
     }
 
+    /// As [`join`](Self::join), for a primary that goes on writing. No group is on its way to the disk meanwhile, and the earlier ones
+    /// are synced, because no other member has them.
+    ///
+    /// # Errors
+    /// `Halted`.
+    pub(crate) fn join_while_writing(&self, agreement: Arc<dyn Agree>) -> Result<()> {
+        let _committer = self.lock_committer();
+        self.sync_step()?;
+        self.join(agreement);
+        Ok(())
+    }
+
     /// Whether this log is that of a member of a replica set.
     pub(crate) fn is_member(&self) -> bool {
         self.shared.agreement.get().is_some()

@@ -86,10 +86,18 @@ impl Core {
         spawn(Kind::Other, "preparer", prepare)?;
         spawn(Kind::Other, "checkpointer", checkpoint)?;
         if self.settings.fsync == Fsync::Interval || self.wal.is_member() {
-            self.wal.wake_at_backlog(threads.waker());
-            spawn(Kind::Other, "syncer", sync)?;
+            self.start_syncer(threads)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn start_syncer(self: &Arc<Self>, threads: &Threads) -> Result<()> {
+        if self.background == Background::Manual {
+            return Ok(());
+        }
+        self.wal.wake_at_backlog(threads.waker());
+        let core = self.clone();
+        threads.spawn(Kind::Other, "syncer", self.wal.clone(), move |stopping| sync(&core, stopping))
     }
 }
 

@@ -30,6 +30,16 @@ impl Engine {
         self.core.wal.join(agreement);
     }
 
+    /// Makes this primary with [`Fsync::Always`](crate::Fsync::Always) the leader of a new replica set, in its present term. No write
+    /// fails: the next group is proposed.
+    ///
+    /// # Errors
+    /// `Halted`; `Io` if a thread cannot be started, which halts the log.
+    pub fn found(&self, agreement: Arc<dyn Agree>) -> Result<()> {
+        self.core.wal.join_while_writing(agreement)?;
+        self.core.start_syncer(&self.running.threads).map_err(|e| self.core.wal.raise_halt(e))
+    }
+
     /// Begins to lead, in a term in which no other member leads. Blocks until a majority has the first frame; when this
     /// returns, writes are accepted. The log must already have all frames that the members have agreed on.
     ///
