@@ -94,7 +94,7 @@ impl App {
 #[derive(Default)]
 pub struct Others {
     /// Answers members of the same replica set, if this node is in one.
-    pub set: Arc<OwnSet>,
+    pub(crate) set: Arc<OwnSet>,
     /// Answers nodes of other sets.
     pub cluster: Option<Arc<Cluster>>,
     /// Takes the Redis clients that other members pass on.

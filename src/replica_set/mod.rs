@@ -43,9 +43,8 @@ mod upgrade;
 mod warmth;
 mod zones;
 
-pub use self::membership::founding::OwnSet;
 pub(crate) use self::{
-    membership::{bootstrap, recover},
+    membership::{bootstrap, founding::OwnSet, recover},
     transport::{link, message, peer_server},
 };
 pub(crate) use self::{

@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::support::{
-    Cluster, Node, Security, Site, budget,
+    Cluster, Node, ReplyExt, Security, Site, budget,
     endpoint::key_target,
     wait::{eventually, wait_for},
 };
@@ -136,7 +136,7 @@ fn a_recovered_member_founds_the_first_set_again_and_the_lost_members_stop() {
     live[..3].iter_mut().for_each(Node::spawn);
     eventually(|| has(&live[3], &key, "before"));
     eventually(|| put(&live[3], &key, "new"));
-    eventually(|| live[..3].iter().all(Node::is_ready));
+    eventually(|| live[..3].iter().all(|node| node.is_ready()));
 
     live[..3].iter_mut().for_each(Node::kill);
     use_directories(&mut live, "");

@@ -2,8 +2,10 @@
 
 use std::{fs, os::unix::fs::symlink, process::Command};
 
+use emberkeep_client::internal::resp::Value;
+
 use crate::support::{
-    Cluster, Node, ReplyExt, Security, Site, Writer, budget,
+    Cluster, Node, ReplyExt, Run, Security, Site, Writer, budget,
     endpoint::ONE,
     wait::{eventually, wait_for},
 };
@@ -96,18 +98,15 @@ fn a_running_node_founds_a_set_with_its_read_replica_and_no_request_fails() {
     let (writer, mut redis) =
         (Writer::start("load", [(); 4].map(|()| single.client()), &[], 80), single.connect());
     writer.load.wait_for_more(20);
-    let counted = std::thread::scope(|scope| {
-        let adding =
-            scope.spawn(|| single.run(&format!("cluster add {} {}", others[0].url(), others[1].url())));
-        let mut count = 0;
-        while !adding.is_finished() {
-            count += 1;
-            assert_eq!(redis.say("INCR count").int(), count);
-            assert_eq!(single.get("old"), Some(b"kept".to_vec()));
-        }
-        adding.join().unwrap().is(0, &["is in a replica set now"]);
-        count
-    });
+    let line = format!("cluster add {} {} --url {}", others[0].url(), others[1].url(), single.url());
+    let (mut tool, mut counted) = (site.tool(&line), 0);
+    let adding = std::thread::spawn(move || Run::of(&mut tool));
+    while !adding.is_finished() {
+        counted += 1;
+        assert_eq!(redis.say("INCR count"), Value::Int(counted));
+        assert_eq!(single.get("old"), Some(b"kept".to_vec()));
+    }
+    adding.join().unwrap().is(0, &["is in a replica set now"]);
     writer.load.wait_for_more(20);
     let book = writer.finish();
     assert_eq!((book.refused, book.present().len()), (0, book.acknowledged.len()));

@@ -19,7 +19,7 @@ from typing import Any
 
 from harness import Client, Process, Site, request, until
 
-PAGES = ["backup", "monitoring", "production", "recovery", "replication", "scaling"]
+PAGES = ["backup", "failover", "monitoring", "production", "recovery", "replication", "scaling"]
 # Of these pages, only one section is about operating a server.
 SECTIONS = {"memory": "The limit and the policy"}
 # `journalctl` is skipped, because it needs systemd.
@@ -210,11 +210,14 @@ def replica_set() -> list[str]:
     assert "node5" in run([look])
 
     kill(*SERVERS)
-    run([line.replace("cache1", "node3") for line in block("recovery", "When most nodes are lost for good")])
+    run([line.replace("cache1", "node3") for line in block("failover", "From a member")])
     # The lone node with its data founds a set with two empty ones.
-    (founder,) = block("replication", "Start from existing data")
-    run(["mv emberkeep-data/node3 recovered", "rm -r emberkeep-data", "mv recovered emberkeep-data"])
-    run([founder, *(f"{line} --data-dir empty{number}" for number, line in enumerate(nodes[1:]))])
+    run(["mv emberkeep-data/node3 recovered", "rm -r emberkeep-data", "emberkeep --port 8080 --data-dir recovered"])
+    *empty, add = block("replication", "Grow a single node into a set")
+    run(empty, until_ready=False)
+    for port in (8081, 8082):
+        SERVERS[port][0].says("waiting for the other members")
+    run([add])
     expect(8082, "set")
     return nodes
 
@@ -228,7 +231,7 @@ def cluster(first_set: list[str]) -> None:
     assert "all 2 sets" in run(block("backup", "A cluster"))
     expect(9083, "cluster")
     kill(9080, 9083, 8083, 8084, 8085)
-    *restore, start = block("recovery", "Replace a lost set")
+    *restore, start = block("failover", "From a backup")
     run([*restore, start.replace("--data-dir", "--port 8086 --resp-port 6386 --data-dir")])
     expect(8080, "cluster")
     more, nothing = block("scaling", "Rebalance or remove a set")

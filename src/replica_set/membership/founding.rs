@@ -38,7 +38,7 @@ use crate::{
 
 /// The part of this node in a replica set, once it has one.
 #[derive(Default)]
-pub struct OwnSet {
+pub(crate) struct OwnSet {
     members: OnceLock<Arc<Members>>,
     driver: OnceLock<Driver>,
     /// How this node would start as a member, and its peer key.

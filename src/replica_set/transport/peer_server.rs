@@ -10,7 +10,7 @@ use emberkeep_client::internal::Address;
 use emberkeep_storage::Lsn;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
-    runtime::{Builder, Handle, Runtime},
+    runtime::{Handle, Runtime},
     sync::Semaphore,
 };
 
@@ -21,6 +21,7 @@ use super::{
 use crate::{error::Error, export::ExportName};
 
 /// One thread may be busy with a long request: freeing 256 MiB alone took 150 ms. Heartbeats then use the other one.
+#[cfg(test)]
 const THREADS: usize = 2;
 
 /// Ends with the answer to a request, or with the text of an error.
@@ -33,7 +34,7 @@ pub(crate) type Changing<'a> = Pin<Box<dyn Future<Output = crate::error::Result<
 pub(crate) type Reporting<'a> = Pin<Box<dyn Future<Output = serde_json::Value> + Send + 'a>>;
 
 /// Answers the requests of a connection.
-pub trait Respond: Send + Sync + 'static {
+pub(crate) trait Respond: Send + Sync + 'static {
     /// Answers a request; `kind` is the one of [`Link::call`](crate::replica_set::link::Link::call). Runs to its end even if the caller
     /// has gone, unless the process stops.
     ///
@@ -45,7 +46,7 @@ pub trait Respond: Send + Sync + 'static {
 }
 
 /// The requests that a member answers: those of other members, and those of this node.
-pub trait Answer: Respond {
+pub(crate) trait Answer: Respond {
     /// The id of this member.
     fn id(&self) -> u64;
 
@@ -124,7 +125,7 @@ fn no_leader<'a>() -> Changing<'a> {
 }
 
 /// Serves the connections of other members. If it has threads of its own, dropping it closes them and aborts running requests.
-pub struct Members {
+pub(crate) struct Members {
     answer: Arc<dyn Answer>,
     /// The memory for long requests.
     memory: Arc<Semaphore>,
@@ -139,9 +140,13 @@ impl Members {
     ///
     /// # Errors
     /// If the system refuses them.
-    pub fn start(answer: Arc<dyn Answer>) -> io::Result<Members> {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(THREADS).thread_name("set").enable_all().build()?;
+    #[cfg(test)]
+    pub(crate) fn start(answer: Arc<dyn Answer>) -> io::Result<Members> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .thread_name("set")
+            .enable_all()
+            .build()?;
         Ok(Members {
             answer,
             memory: message::memory(),
@@ -156,12 +161,12 @@ impl Members {
     }
 
     /// The handlers of this member, for callers in this process.
-    pub fn own(&self) -> &dyn Answer {
+    pub(crate) fn own(&self) -> &dyn Answer {
         &*self.answer
     }
 
     /// Serves a connection until it is closed. `open` returns it, and is called in the runtime that then drives it.
-    pub fn serve<C: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    pub(crate) fn serve<C: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         &self,
         open: impl FnOnce() -> io::Result<C> + Send + 'static,
     ) {
