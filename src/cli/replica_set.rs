@@ -25,7 +25,7 @@ use crate::{
         Node, Opening,
         recovery::Proposal,
         replication::{Names, show_id},
-        role::{Decision, Formed, Member, Membership},
+        role::{Decision, Formed, Member, Membership, TWO_ARE_NO_SET},
     },
     replica_set::{
         OwnSet, Sockets,
@@ -89,6 +89,13 @@ pub(super) fn take_seat(
         None if peers.members.is_empty() => return Ok(None),
         // A read replica that was to become a member stays one without --peers.
         Some(_) if decision.follows.is_some() && peers.members.is_empty() => return Ok(None),
+        // One address suits only a node that waits for `cluster add`.
+        None if peers.members.len() == 1
+            && decision.follows.is_none()
+            && holds_data(vfs, data_dir).map_err(Error::from_engine)? =>
+        {
+            return Err(Error::invalid(TWO_ARE_NO_SET));
+        }
         None => {
             create_dirs(vfs, data_dir).map_err(|e| {
                 Error::new(

@@ -17,7 +17,6 @@ use crate::{
     name,
     node::{
         Fsync, Scope, Settings, TierSettings,
-        role::TWO_ARE_NO_SET,
         set_settings::{DERIVED_PERCENT, NO_LIMIT, Values},
     },
     settings::{PeerSettings, RespSettings, TlsFiles, memory::MemoryLimit},
@@ -80,9 +79,6 @@ impl Config {
         }
         self.http.validate()?;
         let PeerSettings { members, node_id, .. } = &self.peers;
-        if members.len() == 1 {
-            return Err(Error::invalid(TWO_ARE_NO_SET));
-        }
         if !members.is_empty() && !matches!(self.engine.fsync, Fsync::Always | Fsync::Off) {
             return Err(Error::invalid("a replica set needs --fsync always, the default: leave out --fsync"));
         }

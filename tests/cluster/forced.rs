@@ -3,9 +3,7 @@
 use std::fs;
 
 use crate::support::{
-    Cluster, Node, ReplyExt, Security, Site, budget,
-    endpoint::key_target,
-    wait::{eventually, wait_for},
+    Cluster, Node, ReplyExt, Security, Site, budget, endpoint::key_target, wait::eventually,
 };
 
 const REPLACED: &str = "other nodes have replaced its set";
@@ -36,11 +34,14 @@ fn replica_of(node: &Node, key: &str) -> Node {
 fn expect_replaced(members: &mut [Node], key: &str) {
     members.iter_mut().for_each(Node::spawn);
     members.iter_mut().for_each(|member| member.wait_serving());
+    // A member that is elected restarts.
+    let says =
+        |member: &Node, text| member.ask("GET", "/health", &[], b"").is_ok_and(|it| it.text().contains(text));
     eventually(|| {
-        assert!(!put(&members[0], key, "lost"));
-        members.iter().all(|member| member.health().contains("replaced"))
+        assert!(!members[0].ask("PUT", &key_target(key), &[], b"lost").is_ok_and(|reply| reply.status < 300));
+        members.iter().all(|member| says(member, REPLACED))
+            && members.iter().any(|member| says(member, "detached copy"))
     });
-    assert!(members.iter().any(|member| member.health().contains(REPLACED)));
 }
 
 #[test]
@@ -62,7 +63,7 @@ fn only_force_replaces_a_lost_primary_and_one_command_goes_back() {
     assert_eq!(old.info("role"), "slave");
     assert!(sibling.health().contains("has replaced the primary"));
 
-    assert_eq!(old.say("REPLICAOF NO ONE"), "+OK");
+    old.run("promote --force").is(0, &[]);
     assert!(has(&old, "key", "before") && put(&old, "key", "back"));
     new.serve();
     assert_eq!(new.info("role"), "slave");
@@ -104,7 +105,7 @@ fn a_promoted_replica_replaces_a_later_set_with_a_bare_quorum_in_the_first() {
     let mut replica = replica_of(&live[3], &key);
     live[2].kill();
     live[3].kill();
-    wait_for("a primary", || live[0].run("cluster status").out.contains("node1").then_some(()).ok_or("none"));
+    live.primary_of(&[0, 1]);
     replica.run("promote --force").is(0, &[]);
     assert!(put(&replica, &key, "new"));
     live[2].serve();
@@ -173,7 +174,7 @@ fn an_attached_backup_replaces_the_first_set_at_a_new_address_once_the_original_
 #[test]
 fn a_promotion_in_a_drill_does_not_stop_the_original() {
     let site = site(3);
-    let original = site.start("original", &["--format-version=4"]);
+    let mut original = site.start("original", &["--format-version=4"]);
     let mut replica = replica_of(&original, "key");
     site.run(&format!("backup {} backup", original.url())).is(0, &[]);
     site.run("restore backup --to drill").is(0, &[]);
@@ -183,10 +184,9 @@ fn a_promotion_in_a_drill_does_not_stop_the_original() {
     replica.set_flags(&["--replica-of", &drill.url()]).serve();
     eventually(|| has(&replica, "key", "before"));
     drill.kill();
-    replica.run("promote --force").is(0, &[]);
+    assert_eq!(replica.say("REPLICAOF NO ONE"), "+OK");
 
     // A startup asks every read replica.
-    let mut original = original;
     original.restart();
     assert!(put(&original, "key", "live"));
     drill.serve();

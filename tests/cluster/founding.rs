@@ -79,7 +79,9 @@ fn a_founder_gives_a_copy_to_the_second_node_and_names_the_third_if_that_dies_at
 
 /// Starts a node that waits for `single` to found a set.
 fn waiting_for(single: &Node, mut node: Node) -> Node {
-    node.kill();
+    if node.is_running() {
+        node.kill();
+    }
     node.set_flags(&["--peers", &single.url()]).spawn();
     node.says("`cluster add NODE NODE`");
     node

@@ -21,10 +21,6 @@ fn restart_without(replica: &mut Node, followed: &mut Node) {
     replica.wait_serving();
 }
 
-fn role_file(node: &Node) -> String {
-    fs::read_to_string(node.data_dir.join("ROLE")).unwrap()
-}
-
 /// Returns the HTTP statuses of both promotions.
 fn promote_at_once(first: &Node, second: &Node) -> [u16; 2] {
     thread::scope(|scope| {
@@ -34,8 +30,10 @@ fn promote_at_once(first: &Node, second: &Node) -> [u16; 2] {
     })
 }
 
-fn has_stored(replica: &Node, other: &Node) -> bool {
-    role_file(replica).contains(&format!(":{}\"", other.http.port()))
+fn has_stored(replica: &Node, member: &Node) -> bool {
+    let role: serde_json::Value =
+        serde_json::from_slice(&fs::read(replica.data_dir.join("ROLE")).unwrap()).unwrap();
+    role["sources"]["nodes"].to_string().contains(&format!(":{}\"", member.http.port()))
 }
 
 #[test]
@@ -135,9 +133,8 @@ fn a_replica_that_refuses_the_limit_of_its_primary_is_promoted_only_while_that_i
     replica.insist("GET", "/v1/keys/before", b"");
     primary.set_flags(&["--max-memory=32MiB"]).restart();
     replica.says("this replica does not follow");
-    for line in ["promote", "promote --force"] {
-        replica.run(line).is(2, &["takes writes", "stop that server first"]);
-    }
+    replica.run("promote").is(2, &["does not hand over", "--max-memory"]);
+    replica.run("promote --force").is(2, &["takes writes", "stop that server first"]);
     primary.put("after", b"1");
     primary.kill();
     replica.run("promote --force").is(0, &[]);

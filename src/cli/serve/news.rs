@@ -50,10 +50,10 @@ pub(in crate::cli) fn find_successor(
     loading: &Loading,
 ) -> Result<Option<Address>> {
     let Some(own) = loading.news.lock().clone() else { return Ok(None) };
-    let (known, forced) = (Known::load(vfs, data_dir), Decision::load(vfs, data_dir)?.forced);
+    let (known, promoted) = (Known::load(vfs, data_dir), Decision::load(vfs, data_dir)?.incarnation);
     let successor = || {
         let news = loading.news.lock().clone()?;
-        news.holder().filter(|_| news.incarnation > known.heard().max(forced.unwrap_or_default()))
+        news.holder().filter(|_| news.incarnation > known.heard().max(promoted.unwrap_or_default()))
     };
     let ask = async |at: Address| {
         let (peer, begun) = (Peer::new(at.clone(), key.cloned()), Instant::now());

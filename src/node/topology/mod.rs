@@ -43,7 +43,7 @@ pub(crate) struct Topology {
     /// The last report of this set's primary, and when it was made or received.
     sizing: Mutex<Option<(Duration, Sizing)>>,
     known: Mutex<Known>,
-    /// As [`Decision::forced`](role::Decision::forced).
+    /// As [`Decision::incarnation`](role::Decision::incarnation).
     forced: Mutex<Incarnation>,
     referee: OnceLock<Weak<dyn Referee>>,
     /// Held during a promotion or a handover.

@@ -47,9 +47,9 @@ pub struct Decision {
     pub follows: Option<Address>,
     /// The former primary, if this directory was promoted.
     pub left: Option<Address>,
-    /// The incarnation of the forced command that has made this directory a primary. Its log may not have it yet.
+    /// The incarnation in which this directory has become a primary. After a forced command, its log may not have it yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forced: Option<Incarnation>,
+    pub incarnation: Option<Incarnation>,
     /// The run in which this node was the primary, if it has stopped for the node that it follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub yielded: Option<String>,
@@ -271,7 +271,7 @@ impl Topology {
     pub(crate) fn decide(&self, decision: Decision) -> Result<()> {
         let _turn = self.deciding.lock();
         save(&decision, &self.known(), &*self.storage.vfs, self.storage.data_dir())?;
-        self.expect_incarnation(decision.forced);
+        self.expect_incarnation(decision.incarnation);
         Ok(())
     }
 
@@ -282,7 +282,7 @@ impl Topology {
     pub(crate) fn force(&self, highest: Incarnation) -> Result<AckBarrier> {
         let listed = self.placement().map(|own| own.map.nodes(own.own).to_vec()).unwrap_or_default();
         listed.iter().try_for_each(|old| self.remember_replica(&old.http))?;
-        self.decide(Decision { forced: Some(self.next_incarnation(highest)), ..self.decision()? })?;
+        self.decide(Decision { incarnation: Some(self.next_incarnation(highest)), ..self.decision()? })?;
         self.resume_incarnation()
     }
 
@@ -339,7 +339,7 @@ impl Topology {
 
     /// Call this after starting as a primary.
     pub(in crate::node) fn continue_to_lead(&self) -> Result<()> {
-        self.expect_incarnation(self.decision()?.forced);
+        self.expect_incarnation(self.decision()?.incarnation);
         // The exchange of news repeats this.
         self.resume_incarnation().map(|barrier| self.log.request(barrier)).ok();
         Ok(())
@@ -415,7 +415,7 @@ mod tests {
         let disk = SimDisk::new();
         let node = Node::simulated_on(&disk);
         let forced = node.topology().next_incarnation(Incarnation::default());
-        node.topology().decide(Decision { forced: Some(forced), ..Decision::default() }).unwrap();
+        node.topology().decide(Decision { incarnation: Some(forced), ..Decision::default() }).unwrap();
         drop(node);
         assert_eq!(Node::simulated_on(&disk).topology().authority().authority.own, forced);
     }

@@ -106,13 +106,17 @@ impl Topology {
         self.update_known(|known| known.remember(replica, &connected))
     }
 
-    /// Records another node of this set that has called this one. It displaces none.
+    /// Records another node of this set that has called this one. Only a new one changes the file.
     pub(in crate::node::topology) fn remember_caller(&self, caller: &Address) -> Result<()> {
-        self.update_known(|known| {
-            if known.replicas.len() < LIST_LEN_MAX && !known.replicas.contains(caller) {
-                known.replicas.push(caller.clone());
-            }
-        })
+        let turn = self.deciding.lock();
+        let mut known = self.known.lock();
+        if known.replicas.contains(caller) {
+            known.remember(caller, &[]);
+            return Ok(());
+        }
+        let is_source = known.sources.as_ref().is_some_and(|sources| sources.nodes.contains(caller));
+        drop((known, turn));
+        if is_source { Ok(()) } else { self.remember_replica(caller) }
     }
 
     pub(crate) fn remember_sources(&self, mut sources: Sources) -> Result<()> {

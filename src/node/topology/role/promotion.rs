@@ -98,7 +98,12 @@ impl Topology {
         }
         replication.order(Order::Follow(primary.clone()));
         // Read again, because the primary may have become a replica meanwhile.
-        Err(Error::invalid(match (answer, self.log.upstream().and_then(|upstream| upstream.follows)) {
+        let (follows, link) = self.log.upstream().map(|upstream| (upstream.follows, upstream.link)).unzip();
+        let why = match link {
+            Some(Link::Connecting(why) | Link::Refused(why) | Link::OtherData(why)) => format!(" ({why})"),
+            _ => String::new(),
+        };
+        Err(Error::invalid(match (answer, follows.flatten()) {
             (_, Some(first)) => format!(
                 "this node follows a replica, which cannot hand over: promote that one, or let this node follow {first} first, \
                  followed={primary}"
@@ -109,7 +114,7 @@ impl Topology {
             ),
             _ if is_forced => return Ok(false),
             _ => format!(
-                "{primary} does not hand over. If it has moved, restart this node with the new address. If it is lost, run \
+                "{primary} does not hand over{why}. If it has moved, restart this node with the new address. If it is lost, run \
                  `emberkeep promote --force URL` or send POST /v1/promote/force, which gives up the writes that this node lacks"
             ),
         }))
@@ -126,9 +131,11 @@ impl Topology {
         prepare.await?;
         let before = self.decision()?;
         followed.map_or(Ok(()), |left| self.remember_replica(left))?;
+        // The next startup compares it with the news before it has read the log.
+        let incarnation = Some(forced.unwrap_or(self.authority().authority.own));
         self.decide(Decision {
             left: followed.cloned().or(before.left.clone()),
-            forced,
+            incarnation,
             ..Decision::default()
         })?;
         // If the power fails from here on, the next start begins the term.
