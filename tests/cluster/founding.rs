@@ -6,7 +6,7 @@ use emberkeep_client::internal::resp::Value;
 
 use crate::support::{
     Cluster, Node, ReplyExt, Run, Security, Site, Writer, budget,
-    endpoint::ONE,
+    endpoint::{ONE, QUORUM, key_target},
     wait::{eventually, wait_for},
 };
 
@@ -87,6 +87,10 @@ fn waiting_for(single: &Node, mut node: Node) -> Node {
     node
 }
 
+fn acks_of_a_write(node: &Node) -> String {
+    node.ask("PUT", &key_target("new"), &[QUORUM], b"1").unwrap().header("emberkeep-acks").unwrap().to_owned()
+}
+
 #[test]
 fn a_running_node_founds_a_set_with_its_read_replica_and_no_request_fails() {
     budget::reserve(3);
@@ -112,7 +116,7 @@ fn a_running_node_founds_a_set_with_its_read_replica_and_no_request_fails() {
     writer.load.wait_for_more(20);
     let book = writer.finish();
     assert_eq!((book.refused, book.present().len()), (0, book.acknowledged.len()));
-    assert_eq!(single.put("new", b"1").header("emberkeep-acks"), Some("2/3"));
+    assert_eq!(acks_of_a_write(&single), "2/3");
     assert!(!others[0].output().contains("after=0 "), "the replica has kept its data");
 
     single.kill();
@@ -143,7 +147,7 @@ fn a_node_that_cannot_found_a_set_with_these_nodes_stays_single() {
         single.run(&format!("cluster add {urls}")).is(2, &[why]);
     }
     single.restart();
-    assert_eq!(single.put("key", b"1").header("emberkeep-acks"), None);
+    assert_eq!(acks_of_a_write(&single), "1/1");
     foreign.set_flags(&["--replica-of", &other.url()]).restart();
     other.put("later", b"1");
     eventually(|| foreign.get("later").is_some());

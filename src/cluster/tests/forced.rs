@@ -279,6 +279,9 @@ impl Run {
             }
             Step::LoseRefusals => world.state().loses_refusals = true,
             Step::Deliver => {
+                // The completion is the oldest request.
+                world.state().holds = Some(|asked| matches!(asked, Request::End(_) | Request::Restart(_)));
+                sleep(WRITE_EVERY).await;
                 let mut state = world.state();
                 (state.holds, state.loses_refusals) = (None, false);
             }

@@ -34,11 +34,14 @@ const REFUSED_COPY: [Step; 5] = [Restore(3, 1), Cut(3, 1), Attach(3, Done), Wait
 /// The news of a copy that waits for its grant would reach the original.
 const WAITING_COPY: [Step; 8] =
     [Restore(3, 1), Isolate(3), Attach(3, Done), Heal, Cut(3, 0), Wait(3), Serves(1), Heal];
-const MISSED_FREEZE: [Step; 9] = [
+/// The first set restarts, because otherwise it cancels the move of the silent set before the grant.
+const MISSED_FREEZE: [Step; 11] = [
     Replica(3, 1),
     Cut(3, 1),
     HoldMove(1),
     Kill(1),
+    Kill(0),
+    Start(0),
     Force(3, Done),
     Wait(4),
     Deliver,
