@@ -94,7 +94,8 @@ pub(super) fn take_seat(
             && decision.follows.is_none()
             && holds_data(vfs, data_dir).map_err(Error::from_engine)? =>
         {
-            return Err(Error::invalid(TWO_ARE_NO_SET));
+            let what = "this node has data, so --peers must name two empty nodes, or be left out";
+            return Err(Error::invalid(format!("{what}; {TWO_ARE_NO_SET}")));
         }
         None => {
             create_dirs(vfs, data_dir).map_err(|e| {
@@ -130,7 +131,9 @@ pub(super) fn take_seat(
     let hello =
         Hello { has_data, copied, set: membership.set.clone(), ..hello(settings, names, membership.id) };
     greeting.set(&hello);
-    let waiting = |why: &str| report_wait(loading, why);
+    let way_back =
+        hello.copied.as_ref().map_or("", |_| "; to promote this read replica, restart it without --peers");
+    let waiting = |why: &str| report_wait(loading, &format!("{why}{way_back}"));
     let runtime = tool::runtime()?;
     let set = match membership.set {
         Some(set) => set,

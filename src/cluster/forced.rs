@@ -14,8 +14,8 @@ use super::{
 use crate::{
     authority::{Incarnation, Presence},
     error::{Error, Result},
-    node::{Node, authority::Referee, role::member_answers, upgrade::FORMAT_MAX},
-    replication::status::Status,
+    node::{Node, authority::Referee, role::member_answers, upgrade::FORMAT_INCARNATIONS},
+    replication::{peer::NoReply, status::Status},
 };
 
 /// How long a promotion waits for the other sets to be sure that the old nodes are gone.
@@ -35,18 +35,27 @@ pub(crate) async fn check_at_startup(node: &Node, key: Option<PeerKey>) -> Resul
 /// Returns the highest incarnation of this set that a known node has.
 ///
 /// # Errors
-/// `InvalidArgument` while a writer or a member of this set answers, or a node that cannot read incarnations.
+/// `InvalidArgument` while a writer or a member of this set answers, a node that may be one, or a node that cannot read
+/// incarnations.
 pub(super) async fn check_known_nodes(node: &Node, transport: &dyn Transport) -> Result<Incarnation> {
     let Some(own) = node.topology().news() else { return Ok(Incarnation::default()) };
-    let status = async |at: Address| Some((transport.status(&at).await.ok()?, at));
+    let status = async |at: Address| (transport.status(&at).await, at);
     let (of_set, of_others) = tokio::join!(
         join_all([own_set(node), listed(node)].concat().into_iter().map(status)),
         join_all(other_sets(node, usize::MAX).into_iter().map(status)),
     );
+    // It may be a writer, and would never hear the news.
+    if let Some((Err(why), at)) = of_set.iter().find(|(its, _)| matches!(its, Err(NoReply::Refused(_)))) {
+        let what = "runs, but refuses the peer key or the certificate of this node: correct that, or stop that server first";
+        return Err(Error::invalid(format!("{at} {what} ({why})")));
+    }
+    let answered = |(its, at): (Result<Status, NoReply>, Address)| Some((its.ok()?, at));
+    let of_others = Vec::from_iter(of_others.into_iter().filter_map(answered));
     let has_data = |(its, _): &(Status, Address)| its.data_set == own.data_set && its.run_id != node.run_id();
-    let of_set = Vec::from_iter(of_set.into_iter().flatten().filter(has_data));
+    let of_set = Vec::from_iter(of_set.into_iter().filter_map(answered).filter(has_data));
     // Release 0.3.0 names no lineage.
-    let is_rival = |its: &Status| !its.has_stopped && (its.is_of(&own) || its.format_max < FORMAT_MAX);
+    let is_rival =
+        |its: &Status| !its.has_stopped && (its.is_of(&own) || its.format_max < FORMAT_INCARNATIONS);
     for (its, at) in of_set.iter().filter(|(its, _)| is_rival(its)) {
         if !its.members.is_empty() {
             return Err(member_answers(at));
@@ -58,10 +67,10 @@ pub(super) async fn check_known_nodes(node: &Node, transport: &dyn Transport) ->
         }
     }
     if let Some((_, at)) =
-        of_set.iter().chain(of_others.iter().flatten()).find(|(its, _)| its.format_max < FORMAT_MAX)
+        of_set.iter().chain(&of_others).find(|(its, _)| its.format_max < FORMAT_INCARNATIONS)
     {
         return Err(Error::invalid(format!(
-            "{at} runs an earlier release, and a forced command needs format version {FORMAT_MAX}: upgrade or stop that node first"
+            "{at} runs an earlier release, and a forced command needs format version {FORMAT_INCARNATIONS}: upgrade or stop that node first"
         )));
     }
     Ok(of_set

@@ -268,8 +268,10 @@ impl Cluster {
                 Request::Report(report) => self.note(&report, seen(&report.nodes), false).await,
                 Request::Grant(report) => self.note(&report, seen(&report.nodes), true).await,
                 Request::Trial { set, nodes } => {
-                    // The addresses in a stale map prove nothing.
-                    self.node.topology().refuse_fenced()?;
+                    // A fenced first set may have stale addresses. A fenced later set must answer, because it waits for the caller.
+                    if set != FIRST {
+                        self.node.topology().refuse_fenced()?;
+                    }
                     self.trial(set, &seen(&nodes)).await.map(Reply::Trial)
                 }
                 Request::Announce { incarnation, nodes } => self.promise(incarnation, seen(&nodes)).await,
@@ -438,7 +440,8 @@ impl Cluster {
             {
                 return Ok(());
             }
-            let what = "the first set no longer waits for this set: to remove it, repeat the command once the first set is ready";
+            let what = "the first set no longer waits for this set, and may remove it unless it answers: if `cluster status` still lists it \
+                        when the first set is ready, repeat the command";
             return Err(Error::new(Code::Behind, format!("{what}, number={number}")));
         }
         // Entries may be left here from the time before these slots moved away.
@@ -457,6 +460,12 @@ impl Cluster {
     /// The time of the last report between the two sets, if that is recent.
     pub(super) fn last_heard(&self, set: u16) -> Option<Instant> {
         self.heard.lock().get(&set).copied().filter(|at| at.elapsed() < SILENCE_MAX)
+    }
+
+    /// Notes that another set answers. If an operator has given it up, that no longer holds.
+    pub(super) fn note_heard(&self, set: u16) {
+        self.heard.lock().insert(set, Instant::now());
+        self.lost.lock().remove(&set);
     }
 
     pub(super) fn is_lost(&self, set: u16) -> bool {
@@ -486,7 +495,7 @@ impl Cluster {
             return Ok(Reply::Behind);
         }
         if listed.is_some() || asks && topology.is_fenced() {
-            self.heard.lock().insert(set, Instant::now());
+            self.note_heard(set);
         }
         // Any other answer would vouch for a map that may be stale.
         if decision == Decision::Wait || topology.is_fenced() {

@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use super::sets::Transport;
 use crate::{
-    authority::Incarnation,
     error::Result,
     node::{Node, run_blocking},
     placement::{Placement, Set},
@@ -69,11 +68,8 @@ async fn store_own(node: &Arc<Node>) -> Result<()> {
 /// The other nodes that may have the data of this set.
 pub(super) fn own_set(node: &Node) -> Vec<Address> {
     let (known, set) = (node.topology().known(), node.log().replica_set());
-    // Without news, members have nothing to tell each other.
-    let has_news = known.heard() != Incarnation::default();
     let is_member = |at: &Address| set.members.values().any(|member| member.http == *at);
-    let members =
-        set.members.iter().filter(|(id, _)| has_news && **id != set.own).map(|(_, it)| it.http.clone());
+    let members = set.members.iter().filter(|(id, _)| **id != set.own).map(|(_, it)| it.http.clone());
     let followed = node.log().upstream().map(|upstream| upstream.primary);
     let mut all = Vec::from_iter(members);
     for at in followed.into_iter().chain(known.contacts()) {

@@ -66,6 +66,7 @@ impl Cluster {
             }
             let answers = join_all(due.iter().map(|set| self.announce_to(*set, newest))).await;
             for (promise, _) in answers.iter().flatten() {
+                self.note_heard(promise.set);
                 if promise.common.version() > newest.version() && promise.common.map.is_sound() {
                     *newest = promise.common.clone();
                 }

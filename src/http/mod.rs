@@ -70,7 +70,6 @@ pub(crate) struct App {
     hosts: Hosts,
     bodies: Bodies,
     source: Arc<Source>,
-    /// `None`: this node is not in a replica set.
     set: Arc<OwnSet>,
     cluster: Option<Arc<Cluster>>,
     /// `None`: this node does not serve the Redis protocol.

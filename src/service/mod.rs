@@ -39,7 +39,6 @@ use crate::{net::budget::Budget, node::Node, replica_set::OwnSet};
 /// The state that the requests of all protocols share.
 pub(crate) struct Service {
     node: Arc<Node>,
-    /// `None`: this node is not in a replica set.
     set: Arc<OwnSet>,
     /// Memory for large requests.
     requests: Arc<Budget>,

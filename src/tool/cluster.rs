@@ -173,7 +173,10 @@ pub(crate) fn add(node: &Address, new: &[Address]) -> Result<String> {
         let target =
             format!("/cluster/nodes?url={}", Vec::from_iter(new.iter().map(Address::to_string)).join(","));
         with_progress(node, || ask(node, Method::POST, &target, None))?;
-        return Ok(format!("{node} is in a replica set now, and all its members have the data\n"));
+        return Ok(format!(
+            "{node} is in a replica set now, and all its members have the data\n\
+             put all members into the --peers of each node, so that one that loses its disk does not begin alone\n"
+        ));
     }
     let add = |new| {
         let status = change(node, Some(new), None)?;

@@ -86,6 +86,34 @@ fn no_command_replaces_a_primary_that_has_only_moved() {
 }
 
 #[test]
+fn no_command_replaces_a_primary_that_refuses_the_peer_key() {
+    let mut primary = site(2).start("primary", &[]);
+    let replica = replica_of(&primary, "key");
+    fs::write(primary.site.path("other-key"), "another-peer-key-of-the-tests").unwrap();
+    primary.set_flags(&["--peer-key-file=other-key"]).restart();
+    replica.run("promote --force").is(2, &["refuses the peer key"]);
+    assert!(replica.say("REPLICAOF NO ONE").contains("refuses the peer key"));
+}
+
+#[test]
+fn a_recovered_member_knows_the_members_that_have_joined_after_it() {
+    let mut set = Cluster::plan(&site(5), &[3], &[]).start();
+    set.transfer(0);
+    for old in [1, 2] {
+        let new = set.plan_spare();
+        set[new].spawn();
+        set[new].says("waiting for the other members");
+        set[0].run(&format!("cluster replace node{old} {}", set[new].url())).is(0, &[]);
+        set[old].kill();
+    }
+    set[0].kill();
+    set[0].run_offline("cluster recover --accept-data-loss").is(0, &[]);
+    set[0].peers.clear();
+    set[0].serve();
+    assert!(set[0].health().contains("while a member answers") && !put(&set[0], "key", "lost"));
+}
+
+#[test]
 fn a_replica_set_stops_when_it_hears_of_its_promoted_replica() {
     let mut set = Cluster::plan(&site(4), &[3], &[]).start();
     let replica = replica_of(&set[0], "key");

@@ -82,8 +82,9 @@ fn waiting_for(single: &Node, mut node: Node) -> Node {
     if node.is_running() {
         node.kill();
     }
-    node.set_flags(&["--peers", &single.url()]).spawn();
-    node.says("`cluster add NODE NODE`");
+    let name = node.name.clone();
+    node.set_flags(&["--peers", &single.url(), "--node-id", &name]).spawn();
+    node.says("waiting for the other members");
     node
 }
 
@@ -151,6 +152,28 @@ fn a_node_that_cannot_found_a_set_with_these_nodes_stays_single() {
     foreign.set_flags(&["--replica-of", &other.url()]).restart();
     other.put("later", b"1");
     eventually(|| foreign.get("later").is_some());
+}
+
+#[test]
+fn a_founding_member_that_is_lost_can_only_be_replaced() {
+    budget::reserve(3);
+    let site = Site::new();
+    let single = site.start("single", &[]);
+    single.put("old", b"kept");
+    let [other, mut lost] = ["other", "lost"].map(|name| waiting_for(&single, site.node(name, &[])));
+    let line = format!("cluster add {} {} --url {}", other.url(), lost.url(), single.url());
+    let mut adding = site.tool(&line).spawn().unwrap();
+    eventually(|| {
+        fs::read_to_string(single.data_dir.join("ROLE")).is_ok_and(|role| role.contains("founder"))
+    });
+    lost.kill();
+    single.wait_status("the lost member", |status| status["nodes"][2].is_object());
+    single.run("cluster remove lost").is(2, &["can only be replaced"]);
+
+    let new = waiting_for(&single, site.node("new", &[]));
+    single.run(&format!("cluster replace lost {}", new.url())).is(0, &[]);
+    adding.wait().unwrap();
+    single.wait_status("a whole set", |status| status["verdict"]["survives_failures"] == 1);
 }
 
 #[test]

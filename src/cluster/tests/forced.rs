@@ -50,6 +50,8 @@ pub(super) enum Step {
     Move(usize, u16),
     /// Restarts with `--join` and the address of the second machine.
     Join(usize, usize),
+    /// Restarts from a copy of its directory, as after a move to another disk.
+    StartCopy(usize),
     Cut(usize, usize),
     Isolate(usize),
     Heal,
@@ -63,7 +65,7 @@ pub(super) enum Step {
     Promote(usize, Outcome),
     Force(usize, Outcome),
     /// Runs a command on the first set, which is at this machine.
-    Forget(usize, u16),
+    Forget(usize, u16, Outcome),
     Weigh(usize, u16, u32),
     /// Drains the set at this machine until it has frozen slots, and delays the requests that complete or cancel that move.
     HoldMove(usize),
@@ -233,6 +235,11 @@ impl Run {
                 world.kill(at);
                 world.restart(at);
             }
+            Step::StartCopy(at) => {
+                world.kill(at);
+                world.restart(at);
+                node(at).unwrap().topology().distrust_map();
+            }
             Step::Cut(one, other) => world.state().cut.push([one, other]),
             Step::Isolate(at) => {
                 world.state().cut.extend((0..MACHINES).filter(|to| *to != at).map(|to| [at, to]))
@@ -254,9 +261,11 @@ impl Run {
                     async { Some(node(at)?.promote(matches!(step, Step::Force(..))).await.map(drop)) };
                 expect(expected, promote.await)?;
             }
-            Step::Forget(first, set) => {
-                self.history.lock().unwrap().forgotten.insert(set);
-                expect(Outcome::Done, Some(world.running(first).unwrap().0.forget(set).await))?;
+            Step::Forget(first, set, expected) => {
+                if !matches!(expected, Outcome::Fails(_)) {
+                    self.history.lock().unwrap().forgotten.insert(set);
+                }
+                expect(expected, Some(world.running(first).unwrap().0.forget(set).await))?;
             }
             Step::Weigh(first, set, weight) => {
                 if let Some((first, _)) = world.running(first).filter(|(it, _)| set_of(&it.node) == FIRST) {

@@ -106,7 +106,9 @@ schedules! {
         [Replica(3, 1), Cut(3, 1), Weigh(0, 1, 3), Wait(5), Kill(1), Force(3, Done)];
     a_grant_cancels_a_move_whose_freeze_the_successor_has_missed: 3 MISSED_FREEZE;
     a_forgotten_set_stops_while_the_first_set_is_down: 3
-        [Kill(1), Wait(6), Forget(0, 2), Wait(2), Kill(0), StartsStopped(1)];
+        [Kill(1), Wait(6), Forget(0, 2, Done), Wait(2), Kill(0), StartsStopped(1)];
+    the_replica_of_a_forgotten_set_brings_no_key_back: 2
+        [Replica(3, 1), Kill(1), Wait(6), Forget(0, 2, Done), Force(3, Fails("has left the cluster")), Rests(3)];
 
     // The first set.
     the_other_sets_follow_a_handover_of_the_first_one: 2 [Replica(3, 0), Promote(3, Done), Wait(3), Kill(0), Weigh(3, 2, 2)];
@@ -117,8 +119,14 @@ schedules! {
     a_new_first_set_adopts_the_sets_and_moves_that_it_has_missed: 2
         [Restore(3, 0), Grow, Wait(10), Kill(0), Attach(3, Done), Serves(3), StartsStopped(0)];
     a_new_first_set_waits_for_a_silent_set_until_that_is_given_up: 3 [
-        Replica(3, 0), Kill(0), Kill(2), Force(3, Fails("until all other sets")), Forget(3, 3), Serves(3), StartsStopped(2),
+        Replica(3, 0), Kill(0), Kill(2), Force(3, Fails("until all other sets")), Forget(3, 3, Done), Serves(3), StartsStopped(2),
     ];
+    a_new_first_set_that_waits_forgets_no_set_that_answers: 3 [
+        Replica(3, 0), Kill(0), Kill(2), Force(3, Fails("until all other sets")), Forget(3, 2, Fails("answers")), Kill(1), Start(2),
+        Wait(5), Rests(3), Start(1), Serves(3),
+    ];
+    a_new_first_set_and_a_fenced_copy_do_not_wait_for_each_other: 2
+        [Replica(3, 0), Kill(0), StartCopy(1), Wait(1), Force(3, Done), Serves(1)];
     the_successors_of_two_lost_sets_do_not_wait_for_each_other: 3
         [Replica(3, 0), Replica(4, 1), Kill(0), Kill(1), Force(4, Any), Force(3, Done), Serves(4)];
     the_successors_of_all_sets_find_each_other_by_join: 2

@@ -53,10 +53,11 @@ pub(crate) async fn set_link(State(app): Shared, mut request: Request) -> Result
 
 pub(crate) async fn hello(State(app): Shared, request: Request) -> Result<Response> {
     note_caller(app.node.topology().greeting(), request.uri(), &remote_host(&request))?;
-    greet(
-        app.node.topology().greeting(),
-        "this node is in no replica set: `cluster add NODE NODE` on it founds one",
-    )
+    let why_not = match app.node.log().upstream() {
+        Some(_) => "this node is a read replica, and in no replica set",
+        None => "this node is in no replica set: `cluster add NODE NODE` on it founds one",
+    };
+    greet(app.node.topology().greeting(), why_not)
 }
 
 /// Records the address of the node that sends a greeting. `host`: the source address of its connection.

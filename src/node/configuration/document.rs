@@ -18,6 +18,7 @@ use super::{
     joins::Joins,
     key_rules::KeyRules,
     set_settings::Stored,
+    upgrade::FORMAT_INCARNATIONS,
     users::{Users, json_len},
 };
 use crate::{
@@ -33,8 +34,6 @@ const FORMAT_FUNCTIONS: u16 = 2;
 const FORMAT_ZONES: u16 = 3;
 /// The format version that added joins, revocations, key rules and takeovers.
 const FORMAT_OPERATIONS: u16 = 4;
-/// The format version that stores `--max-items` and incarnations.
-const FORMAT_INCARNATIONS: u16 = 5;
 /// Users, keys and functions may grow until the document has this length. The rest is kept for revocations.
 const GROWN_LEN_MAX: usize = CONFIG_LEN_MAX - (8 << 10);
 
@@ -156,8 +155,8 @@ pub(in crate::node) fn why_fenced(stage: Stage) -> &'static str {
              original of a copy, start the other sets, and remove lost ones with `cluster forget`"
         }
         Stage::Asking => {
-            "this node replaces its set, and serves no key until the cluster has granted that: start the other sets, or restart \
-             this node with --join and an address of the first set"
+            "this node replaces its set, and serves no key until the cluster has granted that: start the other sets; if the \
+             first set has moved, restart a node of each later set with --join and its address"
         }
         Stage::Announcing => {
             "this node replaces the first set, and serves no key until all other sets have stored that: start them, or remove \

@@ -21,6 +21,8 @@ use crate::{
 pub(crate) const FORMAT_MAX: u16 = emberkeep_storage::internal::format::FORMAT_VERSION_LATEST;
 /// The oldest format version that this release writes. Every peer must read it.
 pub(crate) const FORMAT_MIN: u16 = emberkeep_storage::internal::format::FORMAT_VERSION_WRITTEN_MIN;
+/// The format version that stores `--max-items` and incarnations.
+pub(crate) const FORMAT_INCARNATIONS: u16 = 5;
 /// Ends the refusal of a peer that does not read [`FORMAT_MIN`].
 pub(crate) const UPGRADE_PATH: &str = "releases before 0.3.0 cannot run beside this one: upgrade all nodes and tools to 0.3.0 first, \
                                        or stop all nodes before you upgrade them";

@@ -224,7 +224,7 @@ impl Topology {
     pub(crate) fn detach(&self, why: &str, at: Option<Advertised>) {
         let remedy = match why {
             SUPERSEDED => "Export the writes that it alone has, start it with an empty directory, and add it with `cluster add`".to_owned(),
-            _ if is_replaced(why) => "Stop it and the rest of its old set. To go back to them and give up the writes of their successor, see recovery.md".to_owned(),
+            _ if is_replaced(why) => "Stop it and the rest of its old set. To go back to them and give up the writes of their successor, see failover.md".to_owned(),
             _ => format!(
                 "To replace the original, stop that for good, run `{} cluster attach --data-dir DIR`, and restart this server",
                 name::PRODUCT

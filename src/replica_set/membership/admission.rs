@@ -93,8 +93,13 @@ impl PeerHandlers {
     }
 
     pub(super) async fn until_following(&self, id: u64, member: &Member) -> Result<()> {
-        let mut heard_at = Instant::now();
+        // A founder invites the others a moment after it leads.
+        let (mut heard_at, mut was_listed) = (Instant::now(), false);
         while !self.consensus.follows(id) {
+            let is_listed = self.consensus.members().contains_key(&id);
+            if std::mem::replace(&mut was_listed, is_listed) && !is_listed {
+                return Err(unable(format!("another command has removed {}", member.name)));
+            }
             if self.consensus.answers(id) && !self.facts().is_broken(id) {
                 heard_at = Instant::now();
             } else if heard_at.elapsed() > UNDO_AFTER {

@@ -143,7 +143,10 @@ impl PeerHandlers {
         let members = self.consensus.members();
         let id = find(&members, name)?;
         let voters = self.consensus.voters();
-        if voters.contains(&id) && voters.len() <= VOTERS_MIN {
+        // A founding member has no vote until it has the data.
+        let is_founding =
+            voters.len() < VOTERS_MIN && members.len() <= VOTERS_MIN && !self.consensus.is_remote(id);
+        if voters.contains(&id) && voters.len() <= VOTERS_MIN || is_founding {
             let what =
                 "a replica set needs three nodes, so this one can only be replaced: run `cluster replace`";
             return Err(Error::invalid(format!("{what}, name={name}")));

@@ -70,7 +70,12 @@ pub(crate) fn recover(settings: Settings, components: Components) -> Result<Posi
     let membership = decision.membership.clone().unwrap_or_default();
     // The file that records the membership may have been deleted.
     if membership.set.is_none() && !Ledger::exists(&*vfs, &data_dir).map_err(Error::from_engine)? {
-        let what = "this directory does not belong to a member of a replica set";
+        let what = match decision.follows {
+            Some(_) => {
+                "this directory belongs to a read replica: start it without --peers, and run `promote --force`"
+            }
+            None => "this directory does not belong to a member of a replica set",
+        };
         return Err(Error::invalid(format!("{what}, dir={}", data_dir.display())));
     }
     if !holds_data(&*vfs, &data_dir).map_err(Error::from_engine)? {
@@ -85,11 +90,16 @@ pub(crate) fn recover(settings: Settings, components: Components) -> Result<Posi
     let (ledger, found) = Ledger::open(vfs.clone(), &data_dir).map_err(|e| damaged(&e))?;
     drop(ledger);
     let groups = raft::groups(&found.entries).map_err(|e| damaged(&e))?;
-    let members = membership.set.iter().flat_map(|set| set.members.values());
-    let members = Vec::from_iter(members.filter_map(|member| member.http.parse().ok()));
+    // `ROLE` lacks the members that have joined after this one.
+    let members = membership.set.iter().flat_map(|set| set.members.clone());
+    let members = members.chain(raft::members(&found).map_err(|e| damaged(&e))?);
+    let others = members.filter(|(id, _)| replaces_set && *id != membership.id);
+    let others = Vec::from_iter(others.filter_map(|(_, member)| member.http.parse().ok()));
+    let mut known = if replaces_set { node.topology().known() } else { Known::of_lineage(nonce()) };
+    others.iter().for_each(|member| known.remember(member, &others));
     // From here on it must not rejoin its set: its log is about to receive writes that the others may not have.
     Decision { membership: Some(Membership { is_given_up: true, ..membership }), ..decision }
-        .save(&*vfs, &data_dir)?;
+        .save_with(&known, &*vfs, &data_dir)?;
     let engine = node.engine();
     // As a member the engine skips frames that are already in its log.
     engine.join(Arc::new(Alone));
@@ -100,10 +110,7 @@ pub(crate) fn recover(settings: Settings, components: Components) -> Result<Posi
     let position = engine.position().wait().map_err(Error::from_engine)?;
     engine.close().map_err(Error::from_engine)?;
     Ledger::discard(&*vfs, &data_dir).map_err(Error::from_engine)?;
-    let mut known = Known::of_lineage(nonce());
     if replaces_set {
-        known = node.topology().known();
-        members.iter().for_each(|member| known.remember(member, &members));
         Origin::Forced.save(&*vfs, &data_dir, None)?;
     }
     Decision::default().save_with(&known, &*vfs, &data_dir)?;

@@ -8,7 +8,7 @@
 //! membership   1 2  JSON
 //! ```
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
 use openraft::EntryPayload;
 
@@ -16,6 +16,7 @@ use super::{
     format, ledger,
     types::{Entry, Group, LogId, State, from_json, invalid},
 };
+use crate::node::role::Member;
 
 const VERSION: u8 = 1;
 const BLANK: u8 = 0;
@@ -79,6 +80,21 @@ pub(crate) fn groups(entries: &[ledger::Entry]) -> io::Result<Vec<Group>> {
         _ => Ok(None),
     };
     entries.iter().filter_map(|entry| group(entry).transpose()).collect()
+}
+
+/// The latest members in a ledger, whether that change is committed or not.
+///
+/// # Errors
+/// As [`decode_entry`].
+pub(crate) fn members(found: &ledger::Found) -> io::Result<BTreeMap<u64, Member>> {
+    let covered = State::decode(&found.state)?.covered;
+    let mut latest = covered.map(|covered| covered.meta.last_membership.membership().clone());
+    for entry in &found.entries {
+        if let EntryPayload::Membership(membership) = decode_entry(entry)?.payload {
+            latest = Some(membership);
+        }
+    }
+    Ok(latest.iter().flat_map(|latest| latest.nodes()).map(|(id, member)| (*id, member.clone())).collect())
 }
 
 impl State {

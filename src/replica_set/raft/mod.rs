@@ -36,7 +36,7 @@ mod wire;
 mod writer;
 
 pub(super) use self::{
-    codec::groups,
+    codec::{groups, members},
     consensus::{Ballot, Consensus, Progress, Role, Roles, Suffrage, uid},
     executor::Executor,
     log::Lag,

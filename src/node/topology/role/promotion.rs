@@ -14,6 +14,7 @@ use crate::{
         blocking::run_blocking,
         configuration::document::why_fenced,
         replication::{HandOver, Link, Order, Upstream},
+        topology::cluster::LEFT,
     },
 };
 
@@ -152,7 +153,7 @@ impl Topology {
     }
 
     /// # Errors
-    /// `InvalidArgument` if this node was refused or replaced; `Behind` if it goes on waiting.
+    /// `InvalidArgument` if this node was refused or replaced, or its set was removed; `Behind` if it goes on waiting.
     async fn wait_for_grant(&self) -> Result<()> {
         let is_waiting = || {
             self.log.role() == Role::Primary
@@ -168,6 +169,11 @@ impl Topology {
         match (self.successor(), stage) {
             (Some(other), _) => {
                 Err(Error::invalid(format!("{other} was promoted later, and this node follows it")))
+            }
+            (None, Stage::Serving)
+                if self.placement().is_some_and(|it| !it.map.sets.contains_key(&it.own)) =>
+            {
+                Err(Error::invalid(format!("this node serves no key, because {LEFT}")))
             }
             (None, Stage::Serving) => Ok(()),
             (None, Stage::Refused) => Err(Error::invalid(why_fenced(stage))),

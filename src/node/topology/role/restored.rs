@@ -81,6 +81,8 @@ impl Topology {
     pub(crate) fn become_restored(&self, placement: Placement) -> Result<()> {
         let ((), _synced_by_close) = self.config.change_document(|document| {
             (document.placement, document.is_fenced, document.takes_over) = (Some(placement), false, false);
+            // The backups of the sets may disagree on these, and the new cluster has no old nodes.
+            document.authority = Default::default();
             Ok(())
         })?;
         self.storage.engine.close().map_err(Error::from_engine)
