@@ -255,5 +255,13 @@ fn a_member_without_its_ledger_does_not_start() {
 
 #[test]
 fn two_nodes_are_refused() {
-    assert!(Node::new(&["--peers", "localhost:1"]).refused().text().contains("--replica-of"));
+    let (mut first, mut second) = (Node::start(&[]), Node::new(&[]));
+    first.put("key", b"1");
+    first.kill();
+    first.set_flags(&["--peers", &second.url()]).refused().is(2, &["--replica-of"]);
+
+    // An empty node waits for its only peer, which may be a single node that founds a set.
+    first.lose_disk();
+    second.set_flags(&["--peers", "localhost:1"]).spawn();
+    first.refused().is(2, &["--replica-of"]);
 }
