@@ -116,6 +116,8 @@ impl Book {
                 return true;
             }
             Ok(Reply { status: 421 | 503 | 507, .. }) => self.refused += 1,
+            // A detached copy whose forced command was refused.
+            Ok(reply) if reply.status == 409 && reply.text().contains("detached copy") => self.refused += 1,
             Ok(Reply { status: 504, .. }) | Err(_) => {
                 possible.push(State { value, version: None });
                 self.unknown += 1;
