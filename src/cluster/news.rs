@@ -23,7 +23,7 @@ const SETS_AT_ONCE: usize = 5;
 
 /// Asks a few nodes each second, until the process ends.
 pub(super) async fn spread(node: Arc<Node>, transport: Arc<dyn Transport>) {
-    for round in 0_usize.. {
+    for round in 0..usize::MAX {
         let (own, others) = (own_set(&node), other_sets(&node, usize::MAX));
         let turn = |of: Vec<Address>, count: usize| {
             let len = of.len();

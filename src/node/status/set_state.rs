@@ -23,7 +23,7 @@ use crate::{
             set_state::{Guarantee, MemberState, Memory, SetState},
             sizing::Sizing,
         },
-        role::origin::REPLACED,
+        topology::role::origin::REPLACED,
     },
     placement::FIRST,
 };
