@@ -33,7 +33,7 @@ GRPC_CALLS = [
 with Site(Path(sys.argv[1])) as site:
     site.create_certificate()
     site.env["EMBERKEEP_ADMIN_KEY"] = KEY
-    server = site.emberkeep("--tls-cert cert.pem --tls-key key.pem", port := site.port()).says("listening on")
+    server = site.emberkeep("--tls-cert cert.pem --tls-key key.pem --fsync interval", port := site.port()).says("listening on")
     address = f"localhost:{port}"
     for options, call, text in GRPC_CALLS:
         site.run(f"grpcurl -cacert cert.pem {options} {address} {call}").says(text).child.wait()
@@ -43,10 +43,13 @@ with Site(Path(sys.argv[1])) as site:
         put = site.run(f"curl --http2 --silent --cacert cert.pem -o /dev/null -w %{{http_code}} -X PUT -d 1 https://{address}/v1/keys/a")
         assert put.ends(0).output() == "401"
 
+    # With this --fsync the server founds no replica set, so it contacts none of the addresses that are generated below.
+    found = f"https://{address}/cluster/nodes?url=https://{address}"
+    site.run(f"curl --silent --cacert cert.pem {AUTHORIZED} -X POST {found}").says("without --fsync").ends(0)
+
     # The server would wait for a write that has not happened yet, and then reply with 503.
     (site.path / "schemathesis.toml").write_text('[parameters]\n"header.Emberkeep-Min-Seq" = "0"\n')
-    # Two operations are excluded: a watch never ends, and new settings would change what the other requests mean. A server outside a
-    # replica set adds no node, so it contacts no generated address.
+    # Two operations are excluded: a watch never ends, and new settings would change what the other requests mean.
     schemathesis = f"""schemathesis run https://{address}/openapi.json --tls-verify cert.pem --header 'Authorization: Bearer {KEY}'
         --no-color --exclude-operation-id watch_changes --exclude-operation-id change_config --phases coverage,fuzzing --seed 1
         --max-examples {os.environ.get("OPENAPI_EXAMPLES") or 10} --suppress-health-check all --warnings off --checks
