@@ -1,4 +1,4 @@
-//! Who may write. [`decide`] holds all rules, and is a pure function: no clock, no network, no disk.
+//! Decides which node may write. [`decide`] holds all rules, and is a pure function: it uses no clock, network or disk.
 //!
 //! Every forced change of writer creates an [`Incarnation`], and the higher one wins. `DESIGN.md` numbers the rules, and says why
 //! they are safe. `node::topology::authority` stores the [`State`], and `cluster::{news, grants, succession}` bring the events.
@@ -48,7 +48,7 @@ pub(crate) enum Stage {
     Refused,
 }
 
-/// What the first set has decided for one set.
+/// The first set's decisions about the incarnations of one set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Grant {
@@ -112,6 +112,11 @@ impl State {
         self.authority.stage == Stage::Serving && !self.is_replaced()
     }
 
+    /// Whether the cluster has yet to accept or refuse this node's incarnation.
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(self.authority.stage, Stage::Asking | Stage::Announcing)
+    }
+
     /// Whether other nodes may hear of this node's incarnation, which stops the older ones.
     pub(crate) fn may_announce(&self) -> bool {
         matches!(self.authority.stage, Stage::Serving | Stage::Announcing)
@@ -147,7 +152,7 @@ pub(crate) enum Presence {
 pub(crate) struct Witness {
     pub incarnation: Incarnation,
     pub stage: Stage,
-    /// Of the listed nodes of its set. It matters only if the witness waits for a grant.
+    /// Whether the nodes that the map lists for the witness's set still answer. The rules use this only if the witness waits for a grant.
     pub listed: Presence,
 }
 
@@ -173,7 +178,7 @@ pub(crate) enum Event<'a> {
     Collected { grants: &'a Grants, sets: &'a [(u16, Option<Witness>)] },
 }
 
-/// What the caller does next. It stores the changed state first, in one commit with the effect on the map.
+/// The caller's next step. The caller stores the changed state first, in one commit with the effect on the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
     /// The event takes effect. A map is adopted, and a set whose grant has changed loses its moves.

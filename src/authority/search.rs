@@ -452,7 +452,7 @@ fn the_rules_hold_in_every_interleaving_of_one_forced_command() {
     search_all(SETS.map(|set| [Some((set, 10)), None]));
 }
 
-/// Of two commands for one set, the later one may have the slower clock.
+/// The search includes a second command for the same set whose node has a slower clock than the first.
 #[test]
 #[ignore = "takes minutes: .ci/deep authority"]
 fn the_rules_hold_in_every_interleaving_of_two_forced_commands() {

@@ -25,7 +25,7 @@ use super::{
     sets::{Transport, ask, check_reachable},
 };
 use crate::{
-    authority::{self, Decision, Event, Incarnation, Stage},
+    authority::{self, Decision, Event, Incarnation},
     error::{Code, Error, Result},
     node::{
         Node,
@@ -428,11 +428,8 @@ impl Cluster {
         if self.node.topology().is_fenced() {
             self.lost.lock().insert(number);
             // A new first set removes it with its first map.
-            let is_new = || {
-                matches!(self.node.topology().authority().authority.stage, Stage::Asking | Stage::Announcing)
-            };
             let deadline = Instant::now() + SILENCE_MAX;
-            while is_new() && Instant::now() < deadline {
+            while self.node.topology().authority().is_waiting() && Instant::now() < deadline {
                 sleep(FORGET_POLL).await;
             }
             if placement.map.sets.contains_key(&number)

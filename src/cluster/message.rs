@@ -53,7 +53,7 @@ impl Named {
     }
 }
 
-/// What a set tells the first one each second.
+/// A later set sends this report to the first set each second.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
     pub number: u16,

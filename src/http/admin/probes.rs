@@ -93,7 +93,7 @@ impl Loading {
     /// Keeps the news of a higher incarnation, until the node can store it.
     pub(crate) fn hear(&self, news: News) {
         let mut known = self.news.lock();
-        if known.as_ref().is_some_and(|own| own.concerns(&news) && news.incarnation > own.incarnation) {
+        if known.as_ref().is_some_and(|own| own.is_outdated_by(&news)) {
             *known = Some(news);
         }
     }

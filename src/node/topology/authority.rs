@@ -44,6 +44,11 @@ impl News {
             && (self.lineage == other.lineage || self.cluster.is_some() && self.cluster == other.cluster)
     }
 
+    /// Whether `other` names a higher incarnation of the same set.
+    pub(crate) fn is_outdated_by(&self, other: &News) -> bool {
+        self.concerns(other) && other.incarnation > self.incarnation
+    }
+
     /// Names the holder as the receiver reaches it. `sender` has told the news.
     pub(crate) fn told_by(self, sender: &Address) -> News {
         let holder = Address::named(&self.holder, sender.host()).unwrap_or_else(|_| sender.clone());
@@ -108,6 +113,11 @@ impl Topology {
         self.heard() > self.config.cached_document().authority.own
     }
 
+    /// The highest incarnation in `ROLE`, heard or forced. This node is fenced while its log has a lower one.
+    pub(super) fn incarnation_due(&self) -> Incarnation {
+        self.heard().max(*self.forced.lock())
+    }
+
     /// A node of the incarnation that has replaced this one.
     pub(crate) fn successor(&self) -> Option<Address> {
         self.known().highest.filter(|_| self.is_replaced())?.holder()
@@ -145,7 +155,7 @@ impl Topology {
     /// `Io`: the node has stopped, and must hear the news again after a restart.
     pub(crate) fn hear(&self, news: News) -> Result<()> {
         let _turn = self.handing_over.lock();
-        if news.incarnation <= self.heard() || !self.news().is_some_and(|own| own.concerns(&news)) {
+        if !self.news().is_some_and(|own| own.is_outdated_by(&news)) {
             return Ok(());
         }
         let stops = decide(&mut self.authority(), Event::Hear(news.incarnation)) == Decision::Stop;

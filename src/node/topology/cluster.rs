@@ -179,7 +179,7 @@ impl Topology {
         // `access` reports a configuration that cannot be read.
         let Document { placement, is_fenced, authority, takes_over, .. } =
             Document::parse(&config.bytes).unwrap_or_default();
-        let lacks_incarnation = self.heard().max(*self.forced.lock()) > authority.own;
+        let lacks_incarnation = self.incarnation_due() > authority.own;
         let is_fenced = placement.is_some() && (is_fenced || takes_over || lacks_incarnation);
         let placement = match self.cluster.detached.get() {
             Some(detached) => placement.map(|placement| placement.detached(detached.at.clone())),

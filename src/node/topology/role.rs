@@ -334,7 +334,7 @@ impl Topology {
     }
 
     fn lacks_incarnation(&self) -> bool {
-        self.is_replaced() || *self.forced.lock() > self.authority().authority.own
+        self.incarnation_due() > self.authority().authority.own
     }
 
     /// Call this after starting as a primary.

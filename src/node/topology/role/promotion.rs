@@ -155,10 +155,7 @@ impl Topology {
     /// # Errors
     /// `InvalidArgument` if this node was refused or replaced, or its set was removed; `Behind` if it goes on waiting.
     async fn wait_for_grant(&self) -> Result<()> {
-        let is_waiting = || {
-            self.log.role() == Role::Primary
-                && matches!(self.authority().authority.stage, Stage::Asking | Stage::Announcing)
-        };
+        let is_waiting = || self.log.role() == Role::Primary && self.authority().is_waiting();
         let decided = async {
             while is_waiting() {
                 sleep(GRANT_POLL).await;
