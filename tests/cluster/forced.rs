@@ -13,6 +13,12 @@ fn site(nodes: usize) -> Site {
     Site::with(Security::TlsAndKeys)
 }
 
+/// For a test of the news at a startup. A node waits only two seconds for it, which the nodes of other tests can use up.
+fn idle_site() -> Site {
+    budget::reserve_all();
+    Site::with(Security::TlsAndKeys)
+}
+
 fn put(node: &Node, key: &str, value: &str) -> bool {
     node.request("PUT", &key_target(key), value.as_bytes()).status < 300
 }
@@ -46,7 +52,7 @@ fn expect_replaced(members: &mut [Node], key: &str) {
 
 #[test]
 fn only_force_replaces_a_lost_primary_and_one_command_goes_back() {
-    let mut old = site(3).start("old", &["--format-version=4"]);
+    let mut old = idle_site().start("old", &["--format-version=4"]);
     let [mut new, sibling] = [(); 2].map(|()| replica_of(&old, "key"));
     old.kill();
     new.run("promote").is(2, &["does not hand over", "promote --force"]);
@@ -128,7 +134,7 @@ fn a_replica_set_stops_when_it_hears_of_its_promoted_replica() {
 
 #[test]
 fn a_promoted_replica_replaces_a_later_set_with_a_bare_quorum_in_the_first() {
-    let mut live = Cluster::plan(&site(5), &[3, 1], &["--format-version=4"]).start();
+    let mut live = Cluster::plan(&idle_site(), &[3, 1], &["--format-version=4"]).start();
     let key = live.key_of_set(2);
     let mut replica = replica_of(&live[3], &key);
     live[2].kill();
@@ -175,7 +181,7 @@ fn a_recovered_member_founds_the_first_set_again_and_the_lost_members_stop() {
 
 #[test]
 fn an_attached_backup_replaces_the_first_set_at_a_new_address_once_the_original_is_gone() {
-    let mut live = Cluster::plan(&site(3), &[1, 1], &[]).start();
+    let mut live = Cluster::plan(&idle_site(), &[1, 1], &[]).start();
     let (key, site) = (live.key_of_set(1), live.site.clone());
     eventually(|| put(&live[0], &key, "before"));
     site.run(&format!("backup --one-set {} backup", live[0].url())).is(0, &[]);
@@ -201,7 +207,7 @@ fn an_attached_backup_replaces_the_first_set_at_a_new_address_once_the_original_
 /// A restored backup has the data set of its original, and may get an address that the original still calls.
 #[test]
 fn a_promotion_in_a_drill_does_not_stop_the_original() {
-    let site = site(3);
+    let site = idle_site();
     let mut original = site.start("original", &["--format-version=4"]);
     let mut replica = replica_of(&original, "key");
     site.run(&format!("backup {} backup", original.url())).is(0, &[]);
@@ -223,7 +229,7 @@ fn a_promotion_in_a_drill_does_not_stop_the_original() {
 
 #[test]
 fn a_successor_tells_its_news_while_it_starts() {
-    let mut old = site(2).start("old", &[]);
+    let mut old = idle_site().start("old", &[]);
     let mut new = replica_of(&old, "key");
     old.kill();
     new.run("promote --force").is(0, &[]);
